@@ -76,6 +76,7 @@ prove SEEDS="100000" ROUNDS="25" TRACES="10000":
     SIM_SEEDS={{SEEDS}} cargo test-system --profile simulation simulation::seeds:: -- --nocapture
     SIM_MUTANT_SEEDS=10000 cargo test-system --profile simulation simulation::mutants:: -- --nocapture
     MODEL_TRACES={{TRACES}} cargo test-system --profile simulation simulation::model:: -- --nocapture
+    SEEDS=10000 cargo test --profile simulation -p retcd-backup --lib simulation::world::restores
     for bounds in testing/sim/model/Small*.cfg; do testing/sim/model/tlc.sh Small -workers auto -config $(basename $bounds) || exit; done
     FAULT_SECONDS=60 cargo test-system faults:: -- --nocapture
     cargo build --locked --bin etcd --bin etcdctl --bin etcdutl --features retcd-etcd/failpoints

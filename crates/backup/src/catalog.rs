@@ -31,7 +31,7 @@ impl Copy {
 }
 
 /// Objects of the log.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LogObject {
     pub(crate) name: LogName,
     pub(crate) bytes: u64,
@@ -47,6 +47,8 @@ pub struct Catalog {
     pub copies: Vec<Copy>,
     /// Copies without an end: being written, or left by a member that stopped. With the time of their last change.
     pub(crate) incomplete: Vec<(String, i64)>,
+    /// The same for the directories of probes that could not be removed.
+    pub(crate) probes: Vec<(String, i64)>,
     /// By their first entry.
     pub(crate) log: Vec<LogObject>,
 }
@@ -68,11 +70,25 @@ impl Catalog {
     /// # Errors
     /// The store does not answer.
     pub async fn read(store: &Store, history: HistoryName) -> Result<Self, Error> {
+        Catalog::read_after(store, history, 0).await
+    }
+
+    /// Leaves out the objects of the log that begin at or before the entry `index`.
+    pub(crate) async fn read_after(
+        store: &Store,
+        history: HistoryName,
+        index: u64,
+    ) -> Result<Self, Error> {
+        let mut catalog = Catalog { history, ..Catalog::default() };
         let mut copies: BTreeMap<String, (Copy, bool, i64)> = BTreeMap::new();
         let mut times = Vec::new();
         for object in store.list(&format!("{history}/copies")).await? {
             let Some((state, part)) = object.name.split_once('/') else { continue };
             let Ok(name) = state.parse::<CopyName>() else { continue };
+            if part == crate::copy::PROBE {
+                catalog.probes.push((state.to_owned(), object.changed_ms));
+                continue;
+            }
             let copy = copies.entry(state.to_owned());
             let (copy, is_complete, changed_ms) =
                 copy.or_insert((Copy { name, bytes: 0, parts: 0 }, false, i64::MIN));
@@ -82,7 +98,6 @@ impl Catalog {
             *changed_ms = object.changed_ms.max(*changed_ms);
             times.push(object.changed_ms);
         }
-        let mut catalog = Catalog { history, ..Catalog::default() };
         for (name, (copy, is_complete, changed_ms)) in copies {
             if is_complete {
                 catalog.copies.push(copy);
@@ -92,7 +107,8 @@ impl Catalog {
         }
         // Not by time alone: a clock may have been set back.
         catalog.copies.sort_by_key(|copy| (copy.position(), copy.name.time_ms));
-        for object in store.list(&format!("{history}/log")).await? {
+        let after = if index == 0 { String::new() } else { format!("{:020}", index + 1) };
+        for object in store.list_after(&format!("{history}/log"), &after).await? {
             if let Ok(name) = object.name.parse() {
                 times.push(object.changed_ms);
                 catalog.log.push(LogObject { name, bytes: object.bytes });
@@ -104,20 +120,32 @@ impl Catalog {
     }
 
     /// The last entry that can be reached from a position, by the names alone.
-    pub fn reach(&self, mut at: Position) -> Position {
-        let mut best = at;
+    pub fn reach(&self, at: Position) -> Position {
+        self.route(at).last().map_or(at, |name| name.last)
+    }
+
+    /// The fewest objects that lead from a position to the last entry that can be reached.
+    pub(crate) fn route(&self, mut at: Position) -> Vec<LogName> {
+        let (mut route, mut best) = (Vec::new(), None::<LogName>);
         for LogObject { name, .. } in &self.log {
             if name.before.index > at.index {
-                at = best;
+                route.extend(best.take().inspect(|best| at = best.last));
                 if name.before.index > at.index {
                     break;
                 }
             }
-            if name.continues(at) {
-                best = best.max(name.last);
+            if name.continues(at) && best.is_none_or(|best| best.last < name.last) {
+                best = Some(*name);
             }
         }
-        best
+        route.extend(best);
+        route
+    }
+
+    pub(crate) fn has(&self, name: &LogName) -> bool {
+        let index = name.before.index;
+        let from = &self.log[self.log.partition_point(|it| it.name.before.index < index)..];
+        from.iter().take_while(|it| it.name.before.index == index).any(|it| it.name == *name)
     }
 
     /// The last entry of all.

@@ -14,17 +14,19 @@ use retcd_state_machine::history::HistoryRecord;
 use retcd_storage::backend::Options;
 use retcd_storage::backend::stream::is_stream;
 use retcd_storage::encryption::{self, ScratchFile};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_stream::{Stream, StreamExt};
 
 use crate::catalog::Copy;
+use crate::clock::ConfirmedTime;
 use crate::names::{CopyName, HistoryName};
 use crate::section::{self, Head, SectionType};
 use crate::{Error, Keys, Manifest, Store};
 
-/// Its part number is the number of parts. Its content is a [`Manifest`], or empty before 0.2.3.
+/// Its part number is the number of parts. Its content is a [`CopyEnd`], or empty before 0.2.3.
 pub(crate) const COMPLETE: &str = "complete";
-/// Written before a copy: so the database is not read for a store that refuses it. Not a part of any copy.
+/// Written before a copy, so that the database is not read for a store that refuses it.
 pub(crate) const PROBE: &str = "probe";
 /// A part before it is compressed. A few of them are in memory.
 const PART_BYTES: usize = 8 << 20;
@@ -37,10 +39,27 @@ pub struct Snapshot {
     pub index: u64,
     pub term: u64,
     pub revision: i64,
-    /// When all of it was there, in milliseconds since 1970.
-    pub time_ms: i64,
     /// The record stream.
     pub file: Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>,
+}
+
+/// The content of the last object of a copy.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct CopyEnd {
+    #[serde(flatten)]
+    pub(crate) manifest: Option<Manifest>,
+    /// `None` for releases up to 0.2.3.
+    #[serde(default)]
+    pub(crate) times: Option<CopyTimes>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct CopyTimes {
+    /// From right after the copy was begun.
+    pub(crate) confirmed: Option<ConfirmedTime>,
+    /// See [`Clock::latest_ms`](crate::clock::Clock::latest_ms).
+    pub(crate) latest_ms: i64,
 }
 
 /// Finds out whether the store takes copies now, and keeps them.
@@ -48,18 +67,21 @@ pub(crate) async fn probe(
     store: &Store,
     keys: Option<&Keys>,
     history: HistoryName,
+    time_ms: i64,
 ) -> Result<(), Error> {
     let mut sealed = Vec::new();
     let head = Head { kind: SectionType::Copy, cluster_id: history.cluster_id, index: 0, part: 0 };
     section::seal(head, &[], keys, &mut sealed)?;
-    let name = format!("{history}/copies/{PROBE}");
+    // A store may refuse to overwrite the last probe.
+    let dir = CopyName { index: 0, term: 0, revision: 0, time_ms };
+    let name = format!("{history}/copies/{dir}/{PROBE}");
     store.put(&name, sealed).await?;
     if store.get(&name).await?.is_none() {
         let reason = "the store does not have it, right after it was written";
         return Err(Error::Damaged { name, reason });
     }
     if let Err(error) = store.remove(&name).await {
-        tracing::debug!(%error, "the next copy overwrites it");
+        tracing::debug!(%error, "upkeep removes the probe later");
     }
     Ok(())
 }
@@ -71,17 +93,18 @@ pub(crate) async fn write(
     keys: Option<&Keys>,
     history: HistoryName,
     snapshot: Snapshot,
-    manifest: &Manifest,
+    time_ms: i64,
+    end: &CopyEnd,
     logged_index: &watch::Receiver<u64>,
 ) -> Result<CopyName, Error> {
-    let Snapshot { index, term, revision, time_ms, .. } = snapshot;
+    let Snapshot { index, term, revision, .. } = snapshot;
     let name = CopyName { index, term, revision, time_ms };
     let dir = format!("{history}/copies/{name}");
     if is_complete(store, history, &name).await? {
         // The same state at the same time. What is removed below must not be this one.
         return Ok(name);
     }
-    let written = write_parts(store, keys, history, &dir, snapshot, manifest, logged_index).await;
+    let written = write_parts(store, keys, history, &dir, snapshot, end, logged_index).await;
     if written.is_err()
         && let Err(error) = remove(store, &dir).await
     {
@@ -93,10 +116,7 @@ pub(crate) async fn write(
 /// Removes what is left of a copy. Without its end it counts no more, however far the removal comes.
 pub(crate) async fn remove(store: &Store, dir: &str) -> Result<(), Error> {
     store.remove(&format!("{dir}/{COMPLETE}")).await?;
-    for object in store.list(dir).await? {
-        store.remove(&format!("{dir}/{}", object.name)).await?;
-    }
-    Ok(())
+    store.remove_below(dir).await
 }
 
 async fn write_parts(
@@ -105,10 +125,12 @@ async fn write_parts(
     history: HistoryName,
     dir: &str,
     mut snapshot: Snapshot,
-    manifest: &Manifest,
+    end: &CopyEnd,
     logged_index: &watch::Receiver<u64>,
 ) -> Result<(), Error> {
     let (cluster_id, index) = (history.cluster_id, snapshot.index);
+    let confirmed = end.times.and_then(|times| times.confirmed);
+    let needed = confirmed.map_or(index, |time| time.index.max(index));
     let put = async |part: u32, object: &str, content: &[u8]| {
         if logged_index.has_changed().is_err() {
             return Err(Error::GivenUp);
@@ -135,13 +157,13 @@ async fn write_parts(
     // The next writer continues after the newest copy, so a copy ahead of the log would leave a
     // gap if this member crashed.
     let _ =
-        tokio::time::timeout(LOG_TIMEOUT, logged_index.clone().wait_for(|it| *it >= index)).await;
+        tokio::time::timeout(LOG_TIMEOUT, logged_index.clone().wait_for(|it| *it >= needed)).await;
     // Another file system may have been mounted over the first parts.
     if store.list(dir).await?.len() < parts as usize {
         let reason = "parts of it have vanished while it was written";
         return Err(Error::Damaged { name: dir.to_owned(), reason });
     }
-    put(parts, COMPLETE, &serde_json::to_vec(manifest).expect("numbers have a JSON form")).await
+    put(parts, COMPLETE, &serde_json::to_vec(end).expect("numbers have a JSON form")).await
 }
 
 pub(crate) async fn is_complete(
@@ -173,11 +195,11 @@ pub(crate) async fn load(
     let to = &path.with_file_name("copy");
     let file = File::options().read(true).write(true).create(true).truncate(true).open(to);
     let mut file = ScratchFile::new(file.map_err(Error::io("create", to))?, disk_keys);
+    // It needs no name, and so is not left behind.
+    std::fs::remove_file(to).map_err(Error::io("remove", to))?;
     let mut append = |content: Vec<u8>| file.append(&content).map_err(Error::io("write", to));
     read_parts(store, keys, history, copy, &mut append).await?;
-    let replay = Replay::of(&BboltFile::of(file)?, path, disk_keys)?;
-    std::fs::remove_file(to).map_err(Error::io("remove", to))?;
-    Ok(replay)
+    Ok(Replay::of(&BboltFile::of(file)?, path, disk_keys)?)
 }
 
 /// Reads a copy, part by part, and checks it.
@@ -202,19 +224,19 @@ pub(crate) async fn check(
     history: HistoryName,
     copy: &Copy,
     record: Option<&HistoryRecord>,
-) -> Result<Option<Manifest>, Error> {
+) -> Result<CopyEnd, Error> {
     let (parts, content) = read_part(store, keys, history, copy, COMPLETE).await?;
     // A listing may have missed the last parts of a copy that was completed meanwhile.
     for part in copy.parts..parts {
         read_part(store, keys, history, copy, &part_name(part)).await?;
     }
-    let manifest: Option<Manifest> = serde_json::from_slice(&content).ok();
-    let records = manifest.as_ref().zip(record);
+    let end: CopyEnd = serde_json::from_slice(&content).unwrap_or_default();
+    let records = end.manifest.as_ref().zip(record);
     if records.is_some_and(|(found, own)| own.contradiction(&found.history).is_some()) {
         let name = format!("{history}/copies/{}", copy.name);
         return Err(Error::Damaged { name, reason: "it belongs to another history" });
     }
-    Ok(manifest)
+    Ok(end)
 }
 
 /// The number of a part, and its content.

@@ -7,7 +7,7 @@ use retcd_go_format::time::format_rfc3339;
 use retcd_state_machine::backend::Failure;
 
 use crate::names::HistoryName;
-use crate::plan::Point;
+use crate::plan::{Omission, Pair, Point};
 
 /// Why a backup cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -63,6 +63,17 @@ pub enum Error {
     )]
     SeveralHistories { histories: String },
 
+    #[error(
+        "no client has written since a restore of an older state, so choose with --cluster; {0}"
+    )]
+    Undecided(Box<Omission>),
+
+    #[error(
+        "the copies of cluster {history} expire faster than they can be read: raise \
+         --backup-max-copies or --backup-max-age"
+    )]
+    Outrun { history: HistoryName },
+
     #[error("{0}. Earlier histories can be chosen with --cluster; see `etcdutl backup list`")]
     InLaterHistory(Box<Error>),
 
@@ -89,13 +100,23 @@ pub enum Error {
         point.revision,
         format_time(point.time_ms)
     )]
-    Short { history: HistoryName, point: Point, shortfall: Shortfall },
+    Short { history: HistoryName, point: Point, shortfall: Box<Shortfall> },
 
     #[error("the usable part of the backup has no deletion of {key}: {shortfall}")]
-    DeletionUnknown { key: String, shortfall: Shortfall },
+    DeletionUnknown { key: String, shortfall: Box<Shortfall> },
 
     #[error("the backup has no deletion of {key}")]
-    NeverDeleted { key: String },
+    NeverDeleted {
+        key: String,
+        /// Deletions up to this revision were compacted before the oldest copy.
+        compacted_revision: i64,
+    },
+
+    #[error(
+        "this member has no backup key, and cannot tell whether the location is encrypted: {0}. \
+         Give the cluster its own --backup-url, or run `etcdutl backup init` for this one"
+    )]
+    MayBeEncrypted(Box<Error>),
 
     #[error("this member has not caught up with its cluster")]
     Behind,
@@ -125,8 +146,32 @@ pub enum Shortfall {
     EndsAtRevision { revision: i64 },
     #[error("the backup ends at {}, so later writes may be missing", format_time(*time_ms))]
     EndsAtTime { time_ms: i64 },
-    #[error("the next writes were backed up after a restart, and may be older than that time")]
-    UnknownTimes,
+    #[error(
+        "the times of the writes between {before} and {after} are unknown: choose a --to-revision \
+         from {} to {}",
+        before.revision,
+        after.revision
+    )]
+    WideBracket { before: Pair, after: Pair },
+    #[error(
+        "no time is confirmed after {before}, as without a quorum of members or of agreeing clocks: \
+         choose a --to-revision from {} to {revision}",
+        before.revision
+    )]
+    Unconfirmed { before: Pair, revision: i64 },
+    #[error(
+        "the clock jumped between {before} and {after}: choose a --to-revision, from {} on if the \
+         clock was right before",
+        before.revision
+    )]
+    ClockJump { before: Pair, after: Pair },
+    #[error(
+        "the times contradict each other: {before} and {after} are followed by {later}. Choose a \
+         --to-revision: {} if the clock was right at first, or from {} on if it was right later",
+        before.revision,
+        later.revision
+    )]
+    Contradiction { before: Pair, after: Pair, later: Pair },
     #[error("entry {index} replays to revision {found}, but the cluster had revision {recorded}")]
     Diverged { index: u64, recorded: i64, found: i64 },
     #[error("the restored state differs from the cluster's hash at revision {revision}")]
@@ -142,6 +187,14 @@ impl Error {
     /// Whether an object may be intact, and only a key or a permission is lacking.
     pub(crate) fn is_obstacle(&self) -> bool {
         self.is_about_keys() || matches!(self, Error::Store { .. })
+    }
+
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Error::Store { source, .. } if crate::store::is_refusal(source))
+    }
+
+    pub(crate) fn is_archived(&self) -> bool {
+        matches!(self, Error::Store { source, .. } if crate::store::is_archived(source))
     }
 
     /// The member must not write, and trying again changes nothing until it is given the key.

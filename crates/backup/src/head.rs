@@ -2,17 +2,17 @@
 //!
 //! The log cannot show that its last objects are missing, or that a cluster was idle rather than
 //! cut off from its backup. The head can. Releases up to 0.2.2 neither write nor read it.
-
-use std::time::Duration;
+//!
+//! A write-once store keeps the first `latest`. Later heads then get *numbered* names.
 
 use retcd_state_machine::history::{Conflict, HistoryRecord};
 use serde::{Deserialize, Serialize};
 
+use crate::clock::ConfirmedTime;
 use crate::names::{HistoryName, Position};
+use crate::pace::{NUMBERED_HEAD_INTERVAL, Pace};
 use crate::section::{self, SectionType};
 use crate::{Error, Keys, Store};
-
-pub(crate) const HEAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a member knows about its cluster. It is stored in the head and with each copy.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -44,23 +44,32 @@ pub(crate) struct Head {
     /// The newest complete copy.
     pub(crate) copy: Option<Position>,
     pub(crate) proof: Option<Proof>,
+    /// The pairs of the last entry. `None` for releases up to 0.2.3.
+    pub(crate) confirmed: Option<Vec<ConfirmedTime>>,
+    /// See [`Clock::latest_ms`](crate::clock::Clock::latest_ms).
+    pub(crate) latest_ms: i64,
+    /// The writer is uploading a copy, of which one part may take long.
+    pub(crate) is_copying: bool,
+    #[serde(skip)]
+    pub(crate) is_numbered: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Slot {
+pub(crate) enum Slot<'a> {
     Latest,
     /// Written by a cluster that has found another cluster's head in `Latest`. Both then continue
     /// in new directories.
     Rival,
+    /// See [`Head::number`].
+    Numbered(&'a str),
 }
 
-impl Slot {
-    pub(crate) const BOTH: [Slot; 2] = [Slot::Latest, Slot::Rival];
-
+impl Slot<'_> {
     pub(crate) fn name(self, history: HistoryName) -> String {
         match self {
             Slot::Latest => format!("{history}/head/latest"),
             Slot::Rival => format!("{history}/head/rival"),
+            Slot::Numbered(number) => format!("{history}/head/{number}"),
         }
     }
 }
@@ -70,12 +79,13 @@ impl Head {
         store: &Store,
         keys: Option<&Keys>,
         history: HistoryName,
-        slot: Slot,
+        slot: Slot<'_>,
     ) -> Result<Option<Head>, Error> {
         let name = slot.name(history);
         let Some(bytes) = store.get(&name).await? else { return Ok(None) };
         let (section, json) = section::open(&mut &bytes[..], keys, &name)?;
         let head = serde_json::from_slice(&json).ok().filter(|_| section == section_of(history));
+        let head = head.map(|head| Head { is_numbered: matches!(slot, Slot::Numbered(_)), ..head });
         head.map(Some).ok_or(Error::Damaged { name, reason: "it belongs elsewhere" })
     }
 
@@ -84,12 +94,50 @@ impl Head {
         store: &Store,
         keys: Option<&Keys>,
         history: HistoryName,
-        slot: Slot,
+        slot: Slot<'_>,
     ) -> Result<Option<Head>, Error> {
-        match Head::read(store, keys, history, slot).await {
-            Err(error @ Error::Store { .. }) => Err(error),
-            read => Ok(read.unwrap_or_default()),
+        if_usable(Head::read(store, keys, history, slot).await)
+    }
+
+    /// The newer one of `latest` and the last numbered head.
+    pub(crate) async fn read_newest(
+        store: &Store,
+        keys: Option<&Keys>,
+        history: HistoryName,
+    ) -> Result<Option<Head>, Error> {
+        let latest = Head::read(store, keys, history, Slot::Latest).await;
+        let mut missing = None;
+        // Upkeep removes a head once there is a newer one.
+        while let Some(number) = numbers(store, history, "").await?.pop()
+            && missing.as_ref() != Some(&number)
+        {
+            match Head::read(store, keys, history, Slot::Numbered(&number)).await {
+                Ok(None) => missing = Some(number),
+                _ if matches!(&latest, Ok(Some(it)) if it.number() > number) => break,
+                numbered => return numbered,
+            }
         }
+        latest
+    }
+
+    pub(crate) async fn read_newest_usable(
+        store: &Store,
+        keys: Option<&Keys>,
+        history: HistoryName,
+    ) -> Result<Option<Head>, Error> {
+        if_usable(Head::read_newest(store, keys, history).await)
+    }
+
+    /// A name that sorts by the progress of the log.
+    pub(crate) fn number(&self) -> String {
+        format!("{:020}-{:020}-{:020}", self.applied(), self.last.index, self.time_ms)
+    }
+
+    /// Its pairs, and whether they are confirmed by a quorum of clocks.
+    pub(crate) fn times(&self) -> impl Iterator<Item = (ConfirmedTime, bool)> {
+        let older = ConfirmedTime::at(self.applied(), self.time_ms);
+        let older = (self.confirmed.is_none() && self.time_ms > 0).then_some((older, false));
+        self.confirmed.iter().flatten().map(|time| (*time, true)).chain(older)
     }
 
     pub(crate) async fn write(
@@ -97,7 +145,7 @@ impl Head {
         store: &Store,
         keys: Option<&Keys>,
         history: HistoryName,
-        slot: Slot,
+        slot: Slot<'_>,
     ) -> Result<(), Error> {
         let json = serde_json::to_vec(self).expect("numbers have a JSON form");
         let mut sealed = Vec::new();
@@ -128,18 +176,42 @@ pub async fn is_running(
     keys: Option<&Keys>,
     history: HistoryName,
 ) -> Result<bool, Error> {
-    let time_ms = async || {
-        let head = Head::read_if_usable(store, keys, history, Slot::Latest).await;
-        head.map(|head| head.map(|head| head.time_ms))
-    };
-    let (before, start) = (time_ms().await?, tokio::time::Instant::now());
-    while start.elapsed() < HEAD_INTERVAL * 3 {
-        tokio::time::sleep(HEAD_INTERVAL / 10).await;
-        if time_ms().await? != before {
+    let read = async || Head::read_newest_usable(store, keys, history).await;
+    let (before, start) = (read().await?, tokio::time::Instant::now());
+    let is_numbered = before.as_ref().is_some_and(|head| head.is_numbered);
+    let interval = if is_numbered { NUMBERED_HEAD_INTERVAL } else { Pace::of(store).head };
+    while start.elapsed() < interval * 3 {
+        tokio::time::sleep(interval / 10).await;
+        if read().await?.map(|head| head.time_ms) != before.as_ref().map(|head| head.time_ms) {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// The names of the numbered heads after one, in order.
+pub(crate) async fn numbers(
+    store: &Store,
+    history: HistoryName,
+    after: &str,
+) -> Result<Vec<String>, Error> {
+    let names = store.list_after(&format!("{history}/head"), after).await?.into_iter();
+    let is_number = |name: &String| name.bytes().all(|it| it.is_ascii_digit() || it == b'-');
+    Ok(names.map(|object| object.name).filter(is_number).collect())
+}
+
+/// Removes the numbered heads before the last two, of which one may be damaged.
+pub(crate) async fn remove_outdated(store: &Store, history: HistoryName) -> Result<(), Error> {
+    let mut numbers = numbers(store, history, "").await?;
+    numbers.truncate(numbers.len().saturating_sub(2));
+    store.remove_all(numbers.iter().map(|it| Slot::Numbered(it).name(history)).collect()).await
+}
+
+fn if_usable(read: Result<Option<Head>, Error>) -> Result<Option<Head>, Error> {
+    match read {
+        Err(error @ Error::Store { .. }) if !error.is_archived() => Err(error),
+        read => Ok(read.unwrap_or_default()),
+    }
 }
 
 fn section_of(history: HistoryName) -> section::Head {

@@ -8,6 +8,8 @@ use crate::{Catalog, Error, Keys, Store, lineage};
 pub(crate) struct Inspection {
     /// How far the writer believed a restore to come.
     pub(crate) believed: Position,
+    /// The catalog lacks the objects of the log that begin at or before this entry.
+    pub(crate) listed_after: u64,
     /// The earlier histories with the same cluster ID.
     pub(crate) earlier: Vec<HistoryName>,
     /// The objects of the writer's history, except copies that were found unusable.
@@ -31,13 +33,14 @@ pub(crate) async fn inspect(
     history: HistoryName,
     believed: Position,
     believed_copy: Option<Position>,
+    listed_after: u64,
 ) -> Result<Inspection, Error> {
-    let mut catalog = Catalog::read(store, history).await?;
+    let mut catalog = Catalog::read_after(store, history, listed_after).await?;
     if catalog.restorable_end() < believed {
         // Objects may have been joined while their names were read.
         catalog = Catalog::read(store, history).await?;
     }
-    let mut plan = Plan::of(store, keys, catalog.clone());
+    let mut plan = Plan::of_writer(store, keys, catalog.clone());
     plan.check_newest_copy().await?;
     let mut earlier = lineage::histories(store, history.cluster_id).await?;
     let newer = earlier.split_off(earlier.partition_point(|it| *it <= history));
@@ -52,5 +55,5 @@ pub(crate) async fn inspect(
     };
     // An unusable copy must not make the older ones expire.
     catalog.copies = plan.usable.copies;
-    Ok(Inspection { believed, earlier, catalog, finding })
+    Ok(Inspection { believed, listed_after, earlier, catalog, finding })
 }

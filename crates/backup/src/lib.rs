@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <location>/<history>/copies/<state>/000000 …, complete    the record stream, in parts; the last object says that all are there
-//! <location>/<history>/log/<first>-<last>-<terms>           committed entries with the times at which they were applied
+//! <location>/<history>/log/<first>-<last>-<terms>           committed entries and times
 //! <location>/<history>/head/latest                          history, progress and a state hash
 //! ```
 //!
@@ -15,14 +15,17 @@
 //! The [planner](plan) decides what can be restored. A [restore] loads a copy and applies the
 //! entries after it, with the same state machine as a member.
 //!
-//! Every object consists of sections, each compressed, with a checksum, and encrypted if there is a key (`section.rs`). A history is
-//! encrypted as a whole: with a key, nothing else is trusted, and who lacks the key writes nothing (`lineage.rs`).
+//! Every object consists of sections, each compressed, with a checksum, and encrypted if there is a
+//! key (`section.rs`). With a key, nothing unencrypted is trusted. A member without a key begins no
+//! history at a location that has an encrypted one (`encryption.rs`).
 //!
 //! A store may lose what it had, or not be the right one: a directory that is not mounted (`place.rs`). So once a minute the writer compares
 //! what should be there with the names of what is, and fills a gap with a new copy.
 
 mod catalog;
+mod clock;
 mod copy;
+mod encryption;
 mod error;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -32,6 +35,7 @@ mod keys;
 mod lineage;
 mod log;
 mod names;
+mod pace;
 mod place;
 pub mod plan;
 pub mod restore;
@@ -45,6 +49,7 @@ mod upkeep;
 pub mod writer;
 
 pub use catalog::{Catalog, Copy};
+pub use clock::Clocks;
 pub use error::{Error, Shortfall, format_time};
 pub use head::{Manifest, Proof, is_running};
 pub use keys::Keys;

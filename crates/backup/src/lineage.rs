@@ -8,13 +8,14 @@
 use retcd_api::raftpb::Entry;
 
 use crate::catalog::Catalog;
+use crate::encryption::check_key;
 use crate::head::{Head, Slot};
-use crate::log::{LogReader, Sections};
+use crate::log::{Check, LogReader};
 use crate::names::HistoryName;
 use crate::plan::Plan;
 use crate::tail::Tail;
 use crate::writer::Member;
-use crate::{Error, Keys, Store, copy, section};
+use crate::{Error, Keys, Store};
 
 /// The histories of a cluster; the newest one comes last.
 pub(crate) async fn histories(store: &Store, cluster_id: u64) -> Result<Vec<HistoryName>, Error> {
@@ -31,7 +32,7 @@ pub(crate) async fn newest_possible(
     histories: &[HistoryName],
 ) -> Result<Option<HistoryName>, Error> {
     for history in histories.iter().copied().rev() {
-        let is_foreign = match Head::read_if_usable(store, keys, history, Slot::Latest).await? {
+        let is_foreign = match Head::read_newest_usable(store, keys, history).await? {
             Some(head) => is_foreign(&head, member).await?,
             None => false,
         };
@@ -90,7 +91,7 @@ impl<M: Member> Own<'_, M> {
         if !self.has_end(store, &catalog).await? {
             return Ok(Found::Nothing { earlier: catalog.history.earlier + 1 });
         }
-        let mut plan = Plan::of(store, self.keys, catalog);
+        let mut plan = Plan::of_writer(store, self.keys, catalog);
         plan.check_newest_copy().await?;
         Ok(Found::Own(plan.usable))
     }
@@ -102,24 +103,27 @@ impl<M: Member> Own<'_, M> {
         let log = LogReader { store, keys: self.keys, history: catalog.history, record: None };
         let is_telling = |entry: &&Entry| !entry.data.is_empty();
         let read = async {
-            match log.read(&object.name, Sections::Last).await? {
-                // A new leader's first entry is empty, and could be in both.
-                Some(end) if !end.entries().any(|entry| is_telling(&entry)) => {
-                    log.read(&object.name, Sections::All).await
+            let Some(mut file) = log.read(&object.name, Check::Last).await? else {
+                return Ok(None);
+            };
+            let mut telling = file.last.entries().rfind(is_telling).cloned();
+            // A new leader's first entry is empty, and could be in both logs.
+            if telling.is_none() {
+                while let Some(section) = file.sections.next()? {
+                    telling = section.entries().rfind(is_telling).cloned().or(telling);
                 }
-                end => Ok(end),
             }
+            Ok(Some([file.last.entries().next_back().cloned(), telling]))
         };
-        let end = match read.await {
-            Ok(Some(end)) => end,
+        match read.await {
+            Ok(Some(entries)) => Ok(entries.iter().flatten().all(|entry| self.has(entry))),
             // It was just joined to others.
-            Ok(None) => return Err(Error::Behind),
+            Ok(None) => Err(Error::Behind),
             // Nobody could restore what is added to it, or with a key that would trust what has none.
-            Err(Error::Unencrypted { .. } | Error::Damaged { .. }) => return Ok(false),
-            Err(error) => return Err(error),
-        };
-        let telling = end.entries().rfind(is_telling);
-        Ok(end.entries().rev().take(1).chain(telling).all(|entry| self.has(entry)))
+            Err(Error::Unencrypted { .. } | Error::Damaged { .. }) => Ok(false),
+            Err(error) if error.is_archived() => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     fn has(&self, entry: &Entry) -> bool {
@@ -130,60 +134,4 @@ impl<M: Member> Own<'_, M> {
             term == entry.term && own.is_none_or(|own| own.data == entry.data)
         })
     }
-}
-
-/// Who cannot read the backup must not write beside it: the end of the newest history that is encrypted has to open.
-async fn check_key(store: &Store, keys: Option<&Keys>, newest: &Catalog) -> Result<(), Error> {
-    if is_encrypted(store, keys, newest).await? {
-        return Ok(());
-    }
-    for earlier in (0..newest.history.earlier).rev() {
-        let catalog = Catalog::read(store, HistoryName { earlier, ..newest.history }).await?;
-        if is_encrypted(store, keys, &catalog).await? {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Whether the newest objects of a history are encrypted.
-///
-/// # Errors
-/// They are, but not with these keys.
-async fn is_encrypted(
-    store: &Store,
-    keys: Option<&Keys>,
-    catalog: &Catalog,
-) -> Result<bool, Error> {
-    let history = catalog.history;
-    let newest = catalog.log.iter().max_by_key(|object| object.name.last);
-    let mut names: Vec<String> =
-        newest.iter().map(|object| format!("{history}/log/{}", object.name)).collect();
-    if let Some(copy) = catalog.copies.last() {
-        names.push(format!("{history}/copies/{}/{}", copy.name, copy::COMPLETE));
-    }
-    if names.is_empty() {
-        // The first copy is being written.
-        names.push(format!("{history}/copies/{}", copy::PROBE));
-        names.push(Slot::Latest.name(history));
-        for (copy, _) in &catalog.incomplete {
-            let dir = format!("{history}/copies/{copy}");
-            let first = store.list(&dir).await?.into_iter().next();
-            names.extend(first.map(|part| format!("{dir}/{}", part.name)));
-        }
-    }
-    let mut refusal = None;
-    for name in names {
-        let Some(bytes) = store.get(&name).await? else { continue };
-        let mut last = section::last(&bytes);
-        if section::is_encrypted(last) {
-            match section::open(&mut last, keys, &name) {
-                // After a change of the key the last copy may still be from before it.
-                Ok(_) => return Ok(true),
-                Err(Error::Damaged { .. }) => {}
-                Err(error) => refusal = refusal.or(Some(error)),
-            }
-        }
-    }
-    refusal.map_or(Ok(false), Err)
 }

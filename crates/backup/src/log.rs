@@ -1,16 +1,20 @@
 //! Objects of the log: their content, and how they are read and checked.
+//!
+//! A joined object may decompress to gigabytes, so only one section is decoded at a time.
 
+use bytes::Bytes;
 use prost::Message;
-use retcd_api::raftpb::Entry;
+use retcd_api::raftpb::{Entry, EntryType};
+use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::history::HistoryRecord;
 
+use crate::clock::ConfirmedTime;
 use crate::names::{HistoryName, LogName, Position};
 use crate::section::{self, SectionType};
 use crate::tail::{Batch, last_of};
 use crate::{Error, Keys, Store};
 
-/// The content of a section, or of all sections of an object. Releases up to 0.2.2 wrote only the
-/// batches.
+/// The content of a section. Releases up to 0.2.2 wrote only the batches.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct LogContent {
     #[prost(message, repeated, tag = "1")]
@@ -21,6 +25,15 @@ pub(crate) struct LogContent {
     /// The number of keys when the section was written.
     #[prost(uint64, optional, tag = "3")]
     pub(crate) key_count: Option<u64>,
+    /// The pairs of these entries and of the one before, in the order of the log.
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) times: Vec<ConfirmedTime>,
+    /// False for releases up to 0.2.3, which wrote no pairs.
+    #[prost(bool, tag = "5")]
+    pub(crate) confirms_times: bool,
+    /// The size of the writer's database file when the section was written.
+    #[prost(uint64, optional, tag = "6")]
+    pub(crate) file_bytes: Option<u64>,
 }
 
 impl LogContent {
@@ -28,81 +41,126 @@ impl LogContent {
         self.batches.iter().flat_map(|batch| &batch.entries)
     }
 
-    /// The batches after a position; none if this log has another entry there.
-    pub(crate) fn after(mut self, at: Position) -> Vec<Batch> {
+    /// The part after a position; `None` if this log has another entry there.
+    pub(crate) fn after(mut self, at: Position) -> Option<Self> {
         if self.entries().any(|entry| entry.index == at.index && entry.term != at.term) {
-            return Vec::new();
+            return None;
         }
         for batch in &mut self.batches {
             batch.entries.retain(|entry| entry.index > at.index);
         }
         self.batches.retain(|batch| !batch.entries.is_empty());
-        self.batches
+        self.times.retain(|time| time.index >= at.index);
+        Some(self)
     }
 }
 
+/// Whether an entry changes at most the members, which a restore replaces.
+pub(crate) fn is_about_members(entry: &Entry) -> bool {
+    let request = || decode_request(&entry.data).ok().flatten();
+    entry.data.is_empty()
+        || entry.r#type() != EntryType::EntryNormal
+        || request().is_some_and(|request| request.cluster_member_attr_set.is_some())
+}
+
+/// Which sections of an object are decoded to check it. All checksums are always compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sections {
+pub(crate) enum Check {
     All,
-    /// All sections of a joined object take much more memory than it has bytes.
     Last,
 }
 
 /// Reads the log of one history.
 #[derive(Clone, Copy)]
-pub(crate) struct LogReader<'a> {
+pub(crate) struct LogReader<'a, 'r> {
     pub(crate) store: &'a Store,
     pub(crate) keys: Option<&'a Keys>,
     pub(crate) history: HistoryName,
     /// Sections that contradict it are refused.
-    pub(crate) record: Option<&'a HistoryRecord>,
+    pub(crate) record: Option<&'r HistoryRecord>,
 }
 
-impl LogReader<'_> {
-    pub(crate) fn name(&self, object: &LogName) -> String {
-        format!("{}/log/{object}", self.history)
-    }
+/// An object that has passed its check.
+pub(crate) struct LogFile<'a> {
+    pub(crate) sections: Sections<'a>,
+    pub(crate) last: LogContent,
+}
 
+impl<'a> LogReader<'a, '_> {
     /// `None` if the object has vanished, as when a member joins it with others.
     pub(crate) async fn read(
         &self,
         object: &LogName,
-        sections: Sections,
-    ) -> Result<Option<LogContent>, Error> {
-        let name = self.name(object);
-        let Some(bytes) = self.store.get(&name).await? else { return Ok(None) };
-        let damaged = |reason| Error::Damaged { name: name.clone(), reason };
-        let (mut rest, mut last_index) = match sections {
-            Sections::All => (&bytes[..], Some(object.before.index)),
-            Sections::Last => (section::last(&bytes), None),
-        };
-        let mut all = LogContent::default();
-        while !rest.is_empty() {
-            let (head, content) = section::open(&mut rest, self.keys, &name)?;
-            let index = last_index.get_or_insert(head.index);
-            if (head.kind, head.cluster_id, head.index)
-                != (SectionType::Log, self.history.cluster_id, *index)
-            {
-                return Err(damaged("a section of it belongs elsewhere"));
-            }
-            let section = LogContent::decode(&content[..])
-                .map_err(|_| damaged("its entries cannot be decoded"))?;
+        check: Check,
+    ) -> Result<Option<LogFile<'a>>, Error> {
+        let name = object.path(self.history);
+        let Some(rest) = self.store.get(&name).await? else { return Ok(None) };
+        let (keys, cluster_id) = (self.keys, self.history.cluster_id);
+        let sections = Sections { keys, cluster_id, name, rest, index: Some(object.before.index) };
+        let mut checked = sections.clone();
+        if check == Check::Last {
+            let last = section::last_checked(&sections.rest, &sections.name)?;
+            (checked.rest, checked.index) = (sections.rest.slice_ref(last), None);
+        }
+        let mut last = LogContent::default();
+        while let Some(section) = checked.next()? {
             let records = HistoryRecord::from_json(&section.history).zip(self.record);
             if records.is_some_and(|(found, own)| own.contradiction(&found).is_some()) {
-                return Err(damaged("it belongs to another history"));
+                return Err(sections.damaged("it belongs to another history"));
             }
-            for entry in section.entries() {
-                if Some(entry.index) != index.checked_add(1) {
-                    return Err(damaged("entries are missing in it"));
-                }
-                *index = entry.index;
+            last = section;
+            // In a member, the uploads share this thread.
+            tokio::task::yield_now().await;
+        }
+        if last.batches.last().map(last_of) != Some(object.last) {
+            return Err(sections.damaged("its end is missing"));
+        }
+        Ok(Some(LogFile { sections, last }))
+    }
+}
+
+/// The sections of an object that have not been decoded yet.
+#[derive(Clone)]
+pub(crate) struct Sections<'a> {
+    keys: Option<&'a Keys>,
+    cluster_id: u64,
+    name: String,
+    rest: Bytes,
+    /// The last entry before them, if it is known.
+    index: Option<u64>,
+}
+
+impl Sections<'_> {
+    /// As they are stored.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.rest
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<LogContent>, Error> {
+        if self.rest.is_empty() {
+            return Ok(None);
+        }
+        let mut rest = &self.rest[..];
+        let (head, content) = section::open(&mut rest, self.keys, &self.name)?;
+        self.rest = self.rest.slice(self.rest.len() - rest.len()..);
+        let mut index = self.index.unwrap_or(head.index);
+        if (head.kind, head.cluster_id, head.index) != (SectionType::Log, self.cluster_id, index) {
+            return Err(self.damaged("a section of it belongs elsewhere"));
+        }
+        let mut section = LogContent::decode(Bytes::from(content))
+            .map_err(|_| self.damaged("its entries cannot be decoded"))?;
+        for entry in section.entries() {
+            if Some(entry.index) != index.checked_add(1) {
+                return Err(self.damaged("entries are missing in it"));
             }
-            (all.key_count, all.history) = (section.key_count, section.history);
-            all.batches.extend(section.batches.into_iter().filter(|it| !it.entries.is_empty()));
+            index = entry.index;
         }
-        if all.batches.last().map(last_of) != Some(object.last) {
-            return Err(damaged("its end is missing"));
-        }
-        Ok(Some(all))
+        self.index = Some(index);
+        section.batches.retain(|batch| !batch.entries.is_empty());
+        Ok(Some(section))
+    }
+
+    fn damaged(&self, reason: &'static str) -> Error {
+        Error::Damaged { name: self.name.clone(), reason }
     }
 }

@@ -42,13 +42,17 @@ impl FromStr for HistoryName {
 
 /// Entries of the log: `00000000000000000042-00000000000000000057-3-4` has the entries 42 to 57; the entry before is of term 3, the last
 /// of term 4.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogName {
     pub(crate) before: Position,
     pub(crate) last: Position,
 }
 
 impl LogName {
+    pub(crate) fn path(&self, history: HistoryName) -> String {
+        format!("{history}/log/{self}")
+    }
+
     /// Whether it can go on behind `at`. An object that begins earlier may have other entries there: its content tells.
     pub(crate) fn continues(&self, at: Position) -> bool {
         // The term is 0 if the writer did not know it: it had got its state from another member.

@@ -8,10 +8,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::names::HistoryName;
+use crate::pace::Pace;
 use crate::{Catalog, Error, Store, store};
 
 /// An object with this name says that a backup may begin here, whatever the cluster remembers.
 const INVITATION: &str = "backup-begins-here";
+/// The content of an invitation that was used and could not be removed.
+const USED: &[u8] = b"A backup of etcd has begun here.\n";
 
 #[derive(Debug)]
 pub struct BackupLocation {
@@ -136,6 +139,13 @@ impl BackupLocation {
         &self.location
     }
 
+    pub(crate) fn pace(&self) -> Pace {
+        match &self.kind {
+            StoreType::Bucket(store) => Pace::of(store),
+            StoreType::Directory { .. } => Pace::DIRECTORY,
+        }
+    }
+
     /// Looks at the directory. This may take long if it is on another machine.
     pub(crate) async fn look(&self) -> Result<Sight, Error> {
         let StoreType::Directory { path, own_devices } = &self.kind else {
@@ -178,7 +188,7 @@ impl BackupLocation {
 
 /// What a store has for a cluster.
 pub(crate) async fn content(store: &Store, cluster_id: u64) -> Result<Content, Error> {
-    if store.get(INVITATION).await?.is_some() {
+    if store.get(INVITATION).await?.is_some_and(|content| content != USED) {
         return Ok(Content::Invitation);
     }
     let histories = Catalog::histories(store).await?;
@@ -204,8 +214,10 @@ pub(crate) async fn invite_to(store: &Store) -> Result<(), Error> {
 
 /// An invitation is for one backup.
 pub(crate) async fn remove_invitation(store: &Store) {
-    if let Err(error) = store.remove(INVITATION).await {
-        tracing::debug!(%error, "could not remove the marker of `etcdutl backup init`");
+    if store.remove(INVITATION).await.is_err()
+        && let Err(error) = store.put(INVITATION, USED).await
+    {
+        tracing::warn!(%error, "could not remove the marker of `etcdutl backup init`");
     }
 }
 

@@ -54,6 +54,9 @@ pub(crate) fn seal(
     keys: Option<&Keys>,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
+    if content.len() as u64 > CONTENT_BYTES_MAX {
+        return Err(Error::Seal("so long"));
+    }
     let start = out.len();
     out.extend(MAGIC);
     out.extend([head.kind as u8, u8::from(keys.is_some()), 0, 0]);
@@ -92,6 +95,31 @@ pub(crate) fn last(mut bytes: &[u8]) -> &[u8] {
     bytes
 }
 
+/// As [`last`], but the checksums of all sections must fit.
+pub(crate) fn last_checked<'a>(mut bytes: &'a [u8], name: &str) -> Result<&'a [u8], Error> {
+    loop {
+        match split(bytes, name)? {
+            (section, []) => return Ok(section),
+            (_, rest) => bytes = rest,
+        }
+    }
+}
+
+/// Checks the first section, and returns it and the rest.
+fn split<'a>(bytes: &'a [u8], name: &str) -> Result<(&'a [u8], &'a [u8]), Error> {
+    let damaged = |reason| Error::Damaged { name: name.to_owned(), reason };
+    if bytes.len() < HEAD_BYTES || bytes[..4] != MAGIC {
+        return Err(damaged("no section begins where one should"));
+    }
+    let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
+    let parts = bytes.split_at_checked(HEAD_BYTES + number(28) as usize);
+    let (section, rest) = parts.ok_or_else(|| damaged("its end is missing"))?;
+    if checksum(section) != number(32) {
+        return Err(damaged("the checksum does not fit"));
+    }
+    Ok((section, rest))
+}
+
 /// Whether a section is encrypted, as its head says.
 pub(crate) fn is_encrypted(section: &[u8]) -> bool {
     section.get(5).is_some_and(|is_encrypted| *is_encrypted != 0)
@@ -112,17 +140,9 @@ pub(crate) fn open(
     name: &str,
 ) -> Result<(Head, Vec<u8>), Error> {
     let damaged = |reason| Error::Damaged { name: name.to_owned(), reason };
-    let whole = *bytes;
-    if whole.len() < HEAD_BYTES || whole[..4] != MAGIC {
-        return Err(damaged("no section begins where one should"));
-    }
-    let number = |at: usize| u32::from_le_bytes(whole[at..at + 4].try_into().expect("4 bytes"));
-    let long = |at: usize| u64::from_le_bytes(whole[at..at + 8].try_into().expect("8 bytes"));
-    let end = HEAD_BYTES + number(28) as usize;
-    let section = whole.get(..end).ok_or_else(|| damaged("its end is missing"))?;
-    if checksum(section) != number(32) {
-        return Err(damaged("the checksum does not fit"));
-    }
+    let (section, rest) = split(bytes, name)?;
+    let number = |at: usize| u32::from_le_bytes(section[at..at + 4].try_into().expect("4 bytes"));
+    let long = |at: usize| u64::from_le_bytes(section[at..at + 8].try_into().expect("8 bytes"));
     let kind = match section[4] {
         1 => SectionType::Log,
         2 => SectionType::Copy,
@@ -148,7 +168,7 @@ pub(crate) fn open(
     zstd::stream::read::Decoder::with_buffer(frame)
         .and_then(|frame| frame.take(CONTENT_BYTES_MAX).read_to_end(&mut content))
         .map_err(|_| damaged("it cannot be decompressed"))?;
-    *bytes = &whole[end..];
+    *bytes = rest;
     Ok((head, content))
 }
 

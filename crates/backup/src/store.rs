@@ -2,6 +2,8 @@
 
 mod bucket;
 mod cause;
+mod checksum;
+mod connection;
 pub(crate) mod profile;
 
 use std::collections::BTreeMap;
@@ -19,17 +21,20 @@ use url::Url;
 use crate::Error;
 use crate::names::HistoryName;
 use bucket::Environment;
+use connection::Connection;
 
-pub(crate) use cause::cause;
+pub(crate) use cause::{cause, is_archived, is_refusal};
 
 const OTHER_KIND: &str = "a directory, s3://, gs:// or az:// is expected";
 /// More names than this come again only from a store that begins its list again and again.
 const REPEATED_MAX: usize = 10_000;
+/// The most objects that one request to Azure removes.
+const REMOVAL_BATCH: usize = 256;
 
 /// Where a backup lies. Names are relative to it. Clones share connections.
 #[derive(Debug, Clone)]
 pub struct Store {
-    objects: Arc<dyn ObjectStore>,
+    connection: Arc<Connection>,
     root: Path,
     /// Where version 0.2 has put the objects of this location, if that is elsewhere: it wrote `%7E` for `~` and the like, and cut URLs at
     /// `?` and `#`. A backup that is there stays there.
@@ -82,7 +87,7 @@ impl Store {
             reason: cause(&error),
         })?;
         let objects = Arc::new(objects.with_fsync(true).with_automatic_cleanup(true));
-        Ok(Store::new(objects, Path::default(), None, dir))
+        Ok(Store::new(Connection::fixed(objects), Path::default(), None, dir))
     }
 
     fn open_bucket(location: &str, environment: &Environment) -> Result<Self, Error> {
@@ -100,16 +105,19 @@ impl Store {
         let objects = bucket::open(&scheme, &url, environment).map_err(invalid)?;
         let objects = objects.ok_or_else(|| invalid(OTHER_KIND.to_owned()))?;
         let earlier_root = earlier_root.filter(|earlier| *earlier != root);
-        Ok(Store::new(objects, root, earlier_root, location.to_owned()))
+        let environment = environment.clone();
+        let reopen = Box::new(move || bucket::open(&scheme, &url, &environment).ok()?);
+        Ok(Store::new(Connection::new(objects, reopen), root, earlier_root, location.to_owned()))
     }
 
     fn new(
-        objects: Arc<dyn ObjectStore>,
+        connection: Connection,
         root: Path,
         earlier_root: Option<Path>,
         location: String,
     ) -> Self {
-        Store { objects, root, earlier_root, found_root: Arc::default(), location }
+        let connection = Arc::new(connection);
+        Store { connection, root, earlier_root, found_root: Arc::default(), location }
     }
 
     pub fn location(&self) -> &str {
@@ -148,15 +156,20 @@ impl Store {
     }
 
     /// Writes an object, durably.
-    pub(crate) async fn put(&self, name: &str, content: Vec<u8>) -> Result<(), Error> {
-        let put = self.objects.put(&self.path(name).await?, content.into()).await;
-        put.map(drop).map_err(self.error("write", name))
+    pub(crate) async fn put(&self, name: &str, content: impl Into<Bytes>) -> Result<(), Error> {
+        let (path, content) = (&self.path(name).await?, &content.into());
+        let put = self
+            .connection
+            .request(|objects| async move { objects.put(path, content.clone().into()).await });
+        put.await.map(drop).map_err(self.error("write", name))
     }
 
     /// Reads an object; `None` if it is not there any more.
     pub(crate) async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        let path = self.path(name).await?;
-        let read = async { self.objects.get(&path).await?.bytes().await };
+        let path = &self.path(name).await?;
+        let read = self
+            .connection
+            .request(|objects| async move { objects.get(path).await?.bytes().await });
         match read.await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             read => read.map(Some).map_err(self.error("read", name)),
@@ -164,10 +177,34 @@ impl Store {
     }
 
     pub(crate) async fn remove(&self, name: &str) -> Result<(), Error> {
-        match self.objects.delete(&self.path(name).await?).await {
-            Err(object_store::Error::NotFound { .. }) => Ok(()),
-            removed => removed.map_err(self.error("remove", name)),
+        self.remove_all(vec![name.to_owned()]).await
+    }
+
+    pub(crate) async fn remove_below(&self, dir: &str) -> Result<(), Error> {
+        let objects = self.list(dir).await?.into_iter();
+        self.remove_all(objects.map(|object| format!("{dir}/{}", object.name)).collect()).await
+    }
+
+    /// Removes objects in batches. It goes on after an error, unless a whole batch has failed.
+    pub(crate) async fn remove_all(&self, names: Vec<String>) -> Result<(), Error> {
+        let (root, mut outcome) = (self.root().await?, Ok(()));
+        for batch in names.chunks(REMOVAL_BATCH) {
+            let removed = self.connection.request(|objects| async move {
+                let paths: Vec<_> = batch.iter().map(|name| Ok(below(root, name))).collect();
+                let results = objects.delete_stream(Box::pin(tokio_stream::iter(paths)));
+                let is_failure = |result: &object_store::Result<Path>| {
+                    !matches!(result, Ok(_) | Err(object_store::Error::NotFound { .. }))
+                };
+                let (failed, done): (Vec<_>, Vec<_>) =
+                    results.collect::<Vec<_>>().await.into_iter().partition(is_failure);
+                let error = failed.into_iter().try_for_each(|result| result.map(drop));
+                if done.is_empty() { error.map(Ok) } else { Ok(error) }
+            });
+            let removed = removed.await.map_err(self.error("remove", &batch[0]))?;
+            let removed = removed.map_err(self.error("remove", &batch[0]));
+            outcome = outcome.and(removed);
         }
+        outcome
     }
 
     /// The objects below a name, in the order of their names.
@@ -179,27 +216,28 @@ impl Store {
     ///
     /// Stores differ: some ignore where the list shall begin, some have another order, and some name an object again on the next page.
     pub(crate) async fn list_after(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error> {
-        let prefix = self.path(dir).await?;
-        let mut listed = match after {
-            "" => self.objects.list(Some(&prefix)),
-            after => self.objects.list_with_offset(Some(&prefix), &below(&prefix, after)),
-        };
-        let mut found = BTreeMap::new();
-        let mut repeated = 0;
-        while let Some(object) = listed.next().await {
-            let object = object.map_err(self.error("list", dir))?;
-            let name = relative(&object.location, &prefix).filter(|name| *name > after);
-            let Some(name) = name.map(str::to_owned) else { continue };
-            let (bytes, changed_ms) = (object.size, object.last_modified.timestamp_millis());
-            let known = found.insert(name.clone(), Object { name, bytes, changed_ms });
-            repeated += usize::from(known.is_some());
-            if repeated > REPEATED_MAX + found.len() {
-                let source = "it names the same objects again and again".into();
-                let error = object_store::Error::Generic { store: "list", source };
-                return Err(self.error("list", dir)(error));
+        let prefix = &self.path(dir).await?;
+        let listed = self.connection.request(|objects| async move {
+            let mut listed = match after {
+                "" => objects.list(Some(prefix)),
+                after => objects.list_with_offset(Some(prefix), &below(prefix, after)),
+            };
+            let mut found = BTreeMap::new();
+            let mut repeated = 0;
+            while let Some(object) = listed.next().await.transpose()? {
+                let name = relative(&object.location, prefix).filter(|name| *name > after);
+                let Some(name) = name.map(str::to_owned) else { continue };
+                let (bytes, changed_ms) = (object.size, object.last_modified.timestamp_millis());
+                let known = found.insert(name.clone(), Object { name, bytes, changed_ms });
+                repeated += usize::from(known.is_some());
+                if repeated > REPEATED_MAX + found.len() {
+                    let source = "it names the same objects again and again".into();
+                    return Err(object_store::Error::Generic { store: "list", source });
+                }
             }
-        }
-        Ok(found.into_values().collect())
+            Ok(found.into_values().collect())
+        });
+        listed.await.map_err(self.error("list", dir))
     }
 
     /// The first parts of all names.
@@ -209,7 +247,10 @@ impl Store {
 
     async fn names_below(&self, root: &Path) -> Result<Vec<String>, Error> {
         let prefix = Some(root).filter(|root| !root.as_ref().is_empty());
-        let listed = self.objects.list_with_delimiter(prefix).await;
+        let listed = self
+            .connection
+            .request(|objects| async move { objects.list_with_delimiter(prefix).await })
+            .await;
         let listed = listed.map_err(self.error("list", ""))?;
         let last = |path: &Path| path.filename().map(str::to_owned);
         Ok(listed.common_prefixes.iter().filter_map(last).collect())
@@ -272,7 +313,7 @@ pub(crate) fn directory(location: &str) -> Result<Option<String>, String> {
 impl Store {
     /// A store of a test or a fuzz target.
     pub(crate) fn over(objects: Arc<dyn ObjectStore>) -> Self {
-        Store::new(objects, Path::default(), None, "test://".to_owned())
+        Store::new(Connection::fixed(objects), Path::default(), None, "test://".to_owned())
     }
 }
 

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use retcd_api::raftpb::Entry;
 use tokio::time::Instant;
 
+use crate::clock::ConfirmedTime;
 use crate::names::Position;
 
 /// Entries that wait. When a store is away for longer, the oldest are dropped, and the backup goes on with a new copy of the database.
@@ -16,6 +17,8 @@ const TIME_STEP: Duration = Duration::from_millis(100);
 const AGE_STEPS: u32 = 64;
 /// Enough for centuries in such steps.
 const TIMES_MAX: usize = 4096;
+/// A clock that keeps jumping adds no more pairs than this to one entry.
+const CONFIRMED_PER_ENTRY_MAX: usize = 8;
 /// What an entry takes besides its data.
 const ENTRY_BYTES: usize = 64;
 
@@ -55,6 +58,8 @@ struct Entries {
     stored: Position,
     /// When entries were applied, also those that are not here any more: the store may lose what it had. By a clock that nobody sets.
     times: VecDeque<(u64, Instant)>,
+    /// The first and the last pair of each entry that has any, from `before` on.
+    confirmed: VecDeque<ConfirmedTime>,
 }
 
 /// What comes behind a position.
@@ -77,6 +82,7 @@ impl Tail {
             logged_before_start: 0,
             stored: Position::default(),
             times: VecDeque::new(),
+            confirmed: VecDeque::new(),
         }))
     }
 
@@ -103,6 +109,7 @@ impl Tail {
                 logged_before_start: tail.logged_before_start,
                 stored: tail.stored,
                 times: std::mem::take(&mut tail.times),
+                confirmed: VecDeque::new(),
             };
         }
         tail.note_time(first.index, now);
@@ -112,6 +119,26 @@ impl Tail {
         while tail.bytes > BYTES_MAX && tail.batches.len() > 1 {
             tail.drop_first();
         }
+    }
+
+    pub(crate) fn add_confirmed(&self, time: ConfirmedTime) {
+        let confirmed = &mut self.0.lock().confirmed;
+        let same = confirmed.iter().rev().take_while(|it| it.index == time.index).count();
+        match confirmed.back_mut() {
+            Some(last) if last.index > time.index => {}
+            Some(last) if same > 1 && last.jump_ms == time.jump_ms => {
+                *last = if last.time_ms > time.time_ms { *last } else { time };
+            }
+            Some(last) if same >= CONFIRMED_PER_ENTRY_MAX => *last = time,
+            _ => confirmed.push_back(time),
+        }
+    }
+
+    /// The pairs of the entries `first` to `last`.
+    pub(crate) fn confirmed(&self, first: u64, last: u64) -> Vec<ConfirmedTime> {
+        let confirmed = &self.0.lock().confirmed;
+        let from = confirmed.range(confirmed.partition_point(|it| it.index < first)..);
+        from.take_while(|it| it.index <= last).copied().collect()
     }
 
     /// How old the oldest entry is that the store does not have.
@@ -236,6 +263,8 @@ impl Entries {
             self.bytes -= bytes_of(&batch.entries);
             self.before = last_of(&batch);
             self.before_revision = Some(batch.revision);
+            let passed = self.confirmed.partition_point(|it| it.index < self.before.index);
+            self.confirmed.drain(..passed);
         }
     }
 

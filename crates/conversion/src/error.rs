@@ -96,6 +96,9 @@ pub enum Error {
     #[error("the log in {} is not replaced, because {reason}: check --wal-dir, or use --output-dir", dir.display())]
     ForeignLog { dir: PathBuf, reason: &'static str },
 
+    #[error("the log in {} is not this member's current one, because {reason}: check --wal-dir", dir.display())]
+    WrongLog { dir: PathBuf, reason: &'static str },
+
     #[error("{} changes faster than it can be read: use a copy or a snapshot", path.display())]
     Changing { path: PathBuf },
 

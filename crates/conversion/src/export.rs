@@ -26,7 +26,7 @@ use retcd_storage::data_dir::{DataDir, Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
-use retcd_storage::wal::{self, EntryRef, Reader, RecordType, Wal};
+use retcd_storage::wal::{self, EntryRef, Reader, RecordType, Wal, salvage, unused_mark};
 
 use crate::adopt::sync_dir;
 use crate::buckets::{Kept, is_own, write_changed};
@@ -50,18 +50,24 @@ pub struct Exported {
     /// The obstacles that were ignored, because the export is no rollback to the member's origin.
     pub ignored: Vec<Obstacle>,
     pub has_dropped_limits: bool,
+    /// The end of the log is cut off, so the last writes may be missing.
+    pub is_log_end_lost: bool,
     /// The size of etcd's database, in which no value is compressed.
     pub database_bytes: u64,
 }
 
-/// Exports the data dir `from` to `to`, whose directories are missing or empty. `keys` are those of
-/// `from`; etcd needs plain files.
+/// Exports the data dir `from` to the staging layout `to` of a new one. `keys` are those of `from`;
+/// etcd needs plain files.
 ///
 /// # Errors
-/// Nothing to export; an [`Obstacle`]; damage; I/O. What was written is removed then.
+/// Nothing to export; an [`Obstacle`]; damage; I/O.
 pub fn export(from: &DataDir, to: &Layout, target: Target, keys: &Keys) -> Result<Exported, Error> {
     let export = Export::prepare(from.layout(), target, to.data_dir(), keys)?;
-    or_remove(to, || export.write(&to.snap_dir(), &to.wal_dir()))?;
+    let (dir, default) = (from.layout().wal_dir(), Layout::new(from.layout().data_dir(), None));
+    if dir != default.wal_dir() && !export.has_log_of_member() {
+        return Err(Error::WrongLog { dir, reason: "its member is not in the database's cluster" });
+    }
+    export.write(&to.snap_dir(), &to.wal_dir())?;
     Ok(export.into_summary())
 }
 
@@ -100,6 +106,11 @@ impl Export {
         };
         let state = LmdbBackend::open_read_only(&path, Options::with_keys(keys))?.pin()?;
         let durable = durable_state(&state)?.ok_or(Error::Empty { path })?;
+        if unused_mark::is_set(&from.wal_dir()) {
+            let reason = "the member has since run with another one, as the file `unused` shows";
+            return Err(Error::WrongLog { dir: from.wal_dir(), reason });
+        }
+        let is_log_end_lost = salvage(&RealFs, &from.wal_dir(), durable.index, keys)?.is_end_lost;
         let log = Log::read(&from.wal_dir(), durable.index, keys)?;
         let membership = Membership::read(&state)?.lowered_to(etcd.version);
         let (facts, has_dropped_limits) =
@@ -115,8 +126,13 @@ impl Export {
             });
         }
         log.check(&from.wal_dir(), etcd.version)?;
-        let summary =
-            Exported { etcd, ignored, has_dropped_limits, database_bytes: facts.database_bytes };
+        let summary = Exported {
+            etcd,
+            ignored,
+            has_dropped_limits,
+            is_log_end_lost,
+            database_bytes: facts.database_bytes,
+        };
         Ok(Export { state, durable, membership, log, summary })
     }
 
@@ -188,20 +204,6 @@ fn facts(
         free_bytes: RealFs.free_bytes(existing).map_err(Error::io("inspect", existing))?,
     };
     Ok((facts, limits.iter().any(|stored| !stored.limits.is_empty())))
-}
-
-/// Fills a new data dir, or removes what was written if that fails: the disk may be full, and another try needs the
-/// directories to be empty.
-pub(crate) fn or_remove<T>(
-    to: &Layout,
-    fill: impl FnOnce() -> Result<T, Error>,
-) -> Result<T, Error> {
-    fill().inspect_err(|_| {
-        for dir in [to.wal_dir(), to.member_dir()] {
-            // The first error is returned.
-            let _ = std::fs::remove_dir_all(dir);
-        }
-    })
 }
 
 fn write_database(state: &Pinned, path: &Path, target: Version) -> Result<(), Error> {

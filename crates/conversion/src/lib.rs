@@ -9,6 +9,7 @@
 //! | etcd's database, even a [live one](LiveFile) | only its size and metadata | [`DryRun`] |
 //! | our data dir | etcd's, new or in place | [`export()`], [`export_in_place`] |
 //! | a snapshot file | a new data dir of ours | [`restore()`] |
+//! | a replayed database | the same, without a copy | [`restore_in_place`] |
 //! | a snapshot from a member | a database of ours | [`convert()`] |
 //! | a database of ours | a snapshot for a member or a client | [`write()`] |
 //! | a database of ours | a record stream, and back | [`write_records`], [`RecordReceiver`] |
@@ -59,7 +60,7 @@ pub use origin::{Origin, etcd_version_of};
 pub use records::{RecordReceiver, write_records};
 pub use recover::{Database, Recovered, Remains, Way, furthest, read_all, recover};
 pub use replay::Replay;
-pub use restore::{Bump, NewCluster, restore};
+pub use restore::{Bump, NewCluster, restore, restore_in_place};
 pub use rewrite::{MetaChange, Rewritten, rewrite};
 pub use rollback::{Obstacle, RollbackFacts};
 pub use stored_file::{BboltFile, open_stored};

@@ -19,10 +19,11 @@ use retcd_state_machine::backend::{Backend, MemoryBackend};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::history::HistoryRecord;
 use retcd_state_machine::schema::{Bucket, meta};
+use retcd_storage::backend::LmdbBackend;
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
-use retcd_storage::wal::{self, Fragment, Salvaged, history_mark, salvage};
+use retcd_storage::wal::{self, Fragment, Salvaged, history_mark, salvage, unused_mark};
 
 use crate::{Error, LEARNER_LIMIT_GUESSES, LearnerLimit, Replay, buckets, open_stored};
 
@@ -37,6 +38,8 @@ pub struct Remains {
     damaged_end: Option<Position>,
     /// The newest revision in a database that was verified, or 0.
     revision: i64,
+    /// The member has last run with another WAL directory.
+    is_log_unused: bool,
 }
 
 pub struct Database {
@@ -66,7 +69,8 @@ pub fn read_all(layouts: &[Layout], keys: &Keys) -> Result<Vec<Remains>, Error> 
             Err(error @ wal::Error::NotFound { .. }) => Err(error),
             log => Ok(log?),
         };
-        let remains = Remains { log, ..remains };
+        let remains =
+            Remains { log, is_log_unused: unused_mark::is_set(&layout.wal_dir()), ..remains };
         let cluster = |remains: &Remains| Some(remains.ids()?.cluster_id);
         match all.iter().find_map(cluster).zip(cluster(&remains)) {
             Some((first, other)) if first != other => {
@@ -100,7 +104,7 @@ impl Remains {
         let database = Database::read(&layout.backend_path(), keys);
         let from = database.as_ref().map_or(0, |database| database.position.1);
         let log = salvage(&RealFs, &layout.wal_dir(), from, keys);
-        Remains { database, log, damaged_end: None, revision: 0 }
+        Remains { database, log, damaged_end: None, revision: 0, is_log_unused: false }
     }
 
     /// Verifies the database, and leaves the log empty. Only an error that is neither damage nor absence is returned.
@@ -116,7 +120,13 @@ impl Remains {
         match database.and_then(|database| Ok((buckets::verify(&*database.backend)?, database))) {
             Ok((found, database)) => {
                 let revision = found.revision.main;
-                Ok(Remains { database: Ok(database), log, damaged_end: None, revision })
+                Ok(Remains {
+                    database: Ok(database),
+                    log,
+                    damaged_end: None,
+                    revision,
+                    is_log_unused: false,
+                })
             }
             Err(error) => {
                 let is_absent = matches!(
@@ -126,7 +136,13 @@ impl Remains {
                 if !is_absent && !error.is_damage() {
                     return Err(error);
                 }
-                Ok(Remains { database: Err(error), log, damaged_end: end, revision: 0 })
+                Ok(Remains {
+                    database: Err(error),
+                    log,
+                    damaged_end: end,
+                    revision: 0,
+                    is_log_unused: false,
+                })
             }
         }
     }
@@ -162,6 +178,15 @@ impl Remains {
 
     fn is_log_whole(&self) -> bool {
         self.log.as_ref().is_ok_and(|log| log.damage.is_none() && !log.is_end_lost)
+            && !self.lacks_log()
+    }
+
+    /// Whether the log is missing, or is an old one: a database is never ahead of its own log.
+    pub fn lacks_log(&self) -> bool {
+        let Ok(log) = &self.log else { return true };
+        let logged = self.log_end().map_or(0, |(_, index)| index).max(log.hard_state.commit);
+        let applied = self.database.as_ref().map_or(0, |database| database.position.1);
+        self.is_log_unused || logged < applied && log.damage.is_none() && !log.is_end_lost
     }
 
     /// Whether the logs have entries that one cluster cannot have written. A cluster that was restored or made again with the same
@@ -227,6 +252,12 @@ impl Way<'_> {
         unreachable!("the last guess refuses no learner")
     }
 
+    /// Whether a directory lacks its log, and no other log shows that its member had no more.
+    pub fn lacks_log(&self, remains: &[Remains]) -> bool {
+        let reaches_end = |it: &Remains| it.is_log_whole() && it.log_end() >= Some(self.end);
+        remains.iter().any(Remains::lacks_log) && !remains.iter().any(reaches_end)
+    }
+
     /// The last entry that some directory knows of, if a gap or damage keeps this way from reaching it.
     pub fn unreached(&self, remains: &[Remains]) -> Option<u64> {
         remains.iter().filter_map(|remains| remains.beyond(self.end)).max()
@@ -287,7 +318,7 @@ fn entries_behind<'a>(
 
 /// The state at the end of a way.
 pub struct Recovered {
-    pub backend: Arc<dyn Backend>,
+    pub backend: Arc<LmdbBackend>,
     pub revision: i64,
     /// Voters whose logs are missing or damaged, if they could be a majority: what was acknowledged may be missing then.
     pub missing: Vec<Member>,
@@ -310,7 +341,7 @@ pub fn recover(
     if remains.iter().any(|remains| remains.revision > revision) {
         return Err(Error::OtherHistory);
     }
-    let backend = replay.finish()?;
+    let backend = replay.finish(None)?;
     let mut members: Vec<Member> = Vec::new();
     backend.scan(Bucket::Members, &[], &mut |_, json| {
         members.extend(serde_json::from_slice(json).ok());

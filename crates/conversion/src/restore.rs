@@ -3,18 +3,19 @@
 //! Keys, leases, alarms, users and roles are kept; the members are those of the new cluster. The log is that of any new
 //! cluster, with one entry per member, and all of them are marked as applied.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use prost::Message;
 use retcd_api::raftpb::{self, ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
 use retcd_api::{etcdserverpb, walpb};
-use retcd_state_machine::backend::Backend;
+use retcd_state_machine::backend::{Backend, Batch, Change, Encoded};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::history::{Fork, HistoryRecord};
 use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::{self, Bucket, cluster, meta};
 use retcd_state_machine::state_hash::{StateHash, state_hash};
-use retcd_storage::backend::{Loader, Options};
+use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
@@ -23,8 +24,7 @@ use retcd_storage::wal::{self, EntryRef, Wal, history_mark};
 
 use crate::adopt::sync_dir;
 use crate::check::REVISION_MAX;
-use crate::export::or_remove;
-use crate::{Error, Found, Membership, buckets};
+use crate::{Error, Membership, applied_index, buckets, hash_pinned};
 
 /// The term of the first entries.
 const TERM: u64 = 1;
@@ -50,11 +50,11 @@ pub enum Bump {
     To(i64),
 }
 
-/// Makes a data dir from a database. The directories are missing or empty; the log is written last.
+/// Writes a member's files to the staging layout of a new data dir, with a copy of a database.
 /// Returns the record of the new history.
 ///
 /// # Errors
-/// The file is damaged; I/O. What was written is removed then.
+/// The file is damaged; I/O.
 pub fn restore(
     snapshot: &dyn Backend,
     to: &Layout,
@@ -62,61 +62,126 @@ pub fn restore(
     bump: Option<Bump>,
     keys: &Keys,
 ) -> Result<HistoryRecord, Error> {
-    or_remove(to, || fill(snapshot, to, new, bump, keys))
-}
-
-fn fill(
-    snapshot: &dyn Backend,
-    to: &Layout,
-    new: &NewCluster,
-    bump: Option<Bump>,
-    keys: &Keys,
-) -> Result<HistoryRecord, Error> {
-    let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let snap_dir = to.snap_dir();
-    fs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
-
+    RealFs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
     let mut loader = Loader::create(&to.backend_path(), &Options::with_keys(keys))?;
     let (found, hashed) = std::thread::scope(|scope| {
         let hashed = scope.spawn(|| state_hash(&|bucket, visit| snapshot.scan(bucket, &[], visit)));
         (buckets::load_some(snapshot, &mut loader, &is_kept), hashed.join())
     });
     let found = found?;
-    let StateHash { revision, hash } = hashed.unwrap_or_else(|it| std::panic::resume_unwind(it))?;
-    let start_revision = match bump {
-        Some(bump) => bump_revision(&mut loader, &found, bump)?.max(revision),
-        None => revision,
-    };
-    let first = FirstEntries::of(new);
-    let parent = HistoryRecord::read(snapshot)?;
-    let fork = Fork {
-        parent: parent.presumed_id(),
-        mark: parent.last_mark(),
-        index: found.index,
-        revision,
-        fenced_cluster: new.fenced_cluster,
-    };
-    let history = HistoryRecord::restored(new.id, hash, start_revision, first.commit, fork);
-    loader.put(Bucket::Meta, meta::HISTORY, &history.to_json())?;
-    loader.put(Bucket::Meta, meta::HISTORY_INDEX, &first.commit.to_be_bytes())?;
-    for member in &new.members {
-        let id = format!("{:x}", member.id);
-        loader.put(Bucket::Members, id.as_bytes(), &member.to_json())?;
+    let hashed = hashed.unwrap_or_else(|it| std::panic::resume_unwind(it))?;
+    let bumped = bump.map(|bump| bump.apply(found.revision.main)).transpose()?;
+    let start = Start::new(snapshot, found.index, hashed, new, bumped)?;
+    for (key, record) in &start.batch.records {
+        loader.put(Bucket::Key, key.as_bytes(), record)?;
     }
-    loader.put(Bucket::Meta, meta::CONSISTENT_INDEX, &first.commit.to_be_bytes())?;
-    // No member has published a rules level yet. With unknown levels, each member's first start would reset those of the others.
-    loader.put(Bucket::Meta, meta::RULES_INDEX, &first.commit.to_be_bytes())?;
-    loader.put(Bucket::Meta, meta::TERM, &TERM.to_be_bytes())?;
-    loader.put(Bucket::Meta, meta::CONF_STATE, &schema::conf_state_json(&first.conf_state))?;
+    for Change { bucket, key, value } in &start.batch.changes {
+        loader.put(*bucket, key, value.as_deref().expect("a start removes nothing"))?;
+    }
     loader.finish()?;
-    sync_dir(&snap_dir)?;
-    let version = snapshot.get(Bucket::Cluster, cluster::VERSION)?;
-    let version = version.map(|version| String::from_utf8_lossy(&version).into_owned());
-    let wal_dir = to.wal_dir();
-    fs.create_dir_all(&wal_dir).map_err(Error::io("create", &wal_dir))?;
-    history_mark::write(&*fs, &wal_dir, &history)?;
-    first.write(fs, to, new, version, keys)?;
-    Ok(history)
+    start.write_log(to, new, keys)
+}
+
+/// As [`restore`], for a database that is already at its place in `to`, and needs no copy.
+/// `first_revision` raises the revision.
+///
+/// # Errors
+/// The file is damaged; I/O.
+pub fn restore_in_place(
+    database: Arc<LmdbBackend>,
+    to: &Layout,
+    new: &NewCluster,
+    first_revision: Option<i64>,
+    keys: &Keys,
+) -> Result<HistoryRecord, Error> {
+    let database = Arc::into_inner(database).expect("the replay has ended");
+    assert_eq!(database.path(), to.backend_path(), "the replay has written the new database");
+    let pinned = database.pin()?;
+    let (index, hashed) = (applied_index(&pinned)?, hash_pinned(&pinned, &|| false)?);
+    drop(pinned);
+    let bumped = first_revision.map(|it| Bump::To(it).apply(hashed.revision)).transpose()?;
+    let mut start = Start::new(&database, index, hashed, new, bumped)?;
+    let mut removals = Vec::new();
+    for bucket in [Bucket::Members, Bucket::MembersRemoved, Bucket::Meta] {
+        database.scan(bucket, &[], &mut |key, _| {
+            if !is_kept(bucket, key) {
+                removals.push(Change { bucket, key: key.to_vec(), value: None });
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    start.batch.changes.splice(..0, removals);
+    database.write(&start.batch)?;
+    drop(database);
+    start.write_log(to, new, keys)
+}
+
+/// The beginning of a new history.
+struct Start {
+    history: HistoryRecord,
+    first: FirstEntries,
+    cluster_version: Option<String>,
+    /// The additions to the database.
+    batch: Batch,
+}
+
+impl Start {
+    /// `state` is the database after the entry `index` of the parent.
+    fn new(
+        state: &dyn Backend,
+        index: u64,
+        StateHash { revision, hash }: StateHash,
+        new: &NewCluster,
+        bumped: Option<i64>,
+    ) -> Result<Self, Error> {
+        assert!(new.members.iter().any(|member| member.id == new.own), "it is a member");
+        let first = FirstEntries::of(new);
+        let parent = HistoryRecord::read(state)?;
+        let fork = Fork {
+            parent: parent.presumed_id(),
+            mark: parent.last_mark(),
+            index,
+            revision,
+            fenced_cluster: new.fenced_cluster,
+        };
+        let start_revision = bumped.map_or(revision, |bumped| bumped.max(revision));
+        let history = HistoryRecord::restored(new.id, hash, start_revision, first.commit, fork);
+        let mut batch = Batch::default();
+        let mut put = |bucket, key: &[u8], value: &[u8]| {
+            batch.changes.push(Change { bucket, key: key.to_vec(), value: Some(value.to_vec()) });
+        };
+        // As in etcd, an empty record raises the revision, and a compaction up to it is scheduled.
+        if let Some(main) = bumped {
+            let key = RecordKey::new(Revision::new(main, 0), false);
+            put(Bucket::Meta, meta::SCHEDULED_COMPACT_REVISION, key.as_bytes());
+            batch.records.push((key, Encoded::default()));
+        }
+        put(Bucket::Meta, meta::HISTORY, &history.to_json());
+        for member in &new.members {
+            put(Bucket::Members, format!("{:x}", member.id).as_bytes(), &member.to_json());
+        }
+        // No member has published a rules level yet. With unknown levels, each member's first
+        // start would reset those of the others.
+        for key in [meta::HISTORY_INDEX, meta::CONSISTENT_INDEX, meta::RULES_INDEX] {
+            put(Bucket::Meta, key, &first.commit.to_be_bytes());
+        }
+        put(Bucket::Meta, meta::TERM, &TERM.to_be_bytes());
+        put(Bucket::Meta, meta::CONF_STATE, &schema::conf_state_json(&first.conf_state));
+        let version = state.get(Bucket::Cluster, cluster::VERSION)?;
+        let cluster_version = version.map(|it| String::from_utf8_lossy(&it).into_owned());
+        Ok(Start { history, first, cluster_version, batch })
+    }
+
+    fn write_log(self, to: &Layout, new: &NewCluster, keys: &Keys) -> Result<HistoryRecord, Error> {
+        let fs: Arc<dyn Fs> = Arc::new(RealFs);
+        sync_dir(&to.snap_dir())?;
+        let wal_dir = to.wal_dir();
+        fs.create_dir_all(&wal_dir).map_err(Error::io("create", &wal_dir))?;
+        history_mark::write(&*fs, &wal_dir, &self.history)?;
+        self.first.write(fs, to, new, self.cluster_version, keys)?;
+        Ok(self.history)
+    }
 }
 
 /// Whether the new cluster gets this entry of the snapshot.
@@ -127,26 +192,25 @@ pub(crate) fn is_kept(bucket: Bucket, key: &[u8]) -> bool {
     )
 }
 
-/// Increases the revision as etcd does: by an empty record at the new revision and a scheduled compaction up to it.
-fn bump_revision(loader: &mut Loader, found: &Found, bump: Bump) -> Result<i64, Error> {
-    let revision = found.revision.main;
-    let bump = match bump {
-        Bump::By(bump) => bump,
-        Bump::To(target) => target.abs_diff(revision),
-    };
-    let main = revision.saturating_add_unsigned(bump);
-    if main > REVISION_MAX {
-        return Err(Error::Bump { revision, bump });
+impl Bump {
+    /// The new revision of a database whose newest record has `revision`.
+    fn apply(self, revision: i64) -> Result<i64, Error> {
+        let bump = match self {
+            Bump::By(bump) => bump,
+            Bump::To(target) => target.abs_diff(revision),
+        };
+        let main = revision.saturating_add_unsigned(bump);
+        if main > REVISION_MAX {
+            return Err(Error::Bump { revision, bump });
+        }
+        assert!(main > revision, "a bump raises the revision");
+        tracing::info!(
+            latest_revision = revision,
+            new_latest_revision = main,
+            "bumping the revision and marking earlier ones as compacted"
+        );
+        Ok(main)
     }
-    let key = RecordKey::new(Revision::new(main, 0), false);
-    loader.put(Bucket::Key, key.as_bytes(), &[])?;
-    loader.put(Bucket::Meta, meta::SCHEDULED_COMPACT_REVISION, key.as_bytes())?;
-    tracing::info!(
-        latest_revision = revision,
-        new_latest_revision = main,
-        "bumping the revision and marking earlier ones as compacted"
-    );
-    Ok(main)
 }
 
 /// The first log entries, which are the same on every member of the new cluster.

@@ -21,6 +21,7 @@ use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{DataDir, Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
+use retcd_storage::new_data_dir::NewDataDir;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
 use tempfile::TempDir;
@@ -496,13 +497,13 @@ fn an_export_that_fails_leaves_no_file() {
     let (_root, layout) = our_dir();
     let from = DataDir::open(layout).unwrap();
     let target = tempfile::tempdir().unwrap();
-    let file = target.path().join("file");
-    std::fs::write(&file, b"").unwrap();
+    let to = NewDataDir::begin(Layout::new(target.path().join("etcd"), None)).unwrap();
     // The log comes last, and there can be no directory for it.
-    let to = Layout::new(target.path().join("etcd"), Some(file.join("wal")));
-    let error = export(&from, &to, Target::default(), &Keys::default()).unwrap_err();
+    std::fs::write(to.staging().wal_dir(), b"").unwrap();
+    let error = export(&from, to.staging(), Target::default(), &Keys::default()).unwrap_err();
     assert!(matches!(error, Error::Wal(_)), "{error}");
-    assert!(!to.member_dir().exists());
+    drop(to);
+    assert_eq!(target.path().read_dir().unwrap().count(), 0);
 }
 
 #[test]

@@ -82,7 +82,7 @@ pub(crate) fn lock_if_converted(path: &Path) -> Result<Option<DataDir>, String> 
             "{} is already converted, and in use: stop its member, or check a snapshot",
             path.display()
         ),
-        data_dir::Error::Io { .. } => error.to_string(),
+        data_dir::Error::Io { .. } | data_dir::Error::Unfinished { .. } => error.to_string(),
     })
 }
 
@@ -136,12 +136,12 @@ fn try_lock_dir(layout: &Layout) -> Result<Option<DataDir>, Failure> {
     match DataDir::open_existing(layout.clone()) {
         Ok(dir) => Ok(Some(dir)),
         Err(data_dir::Error::Locked { .. }) => Ok(None),
-        Err(error @ data_dir::Error::Io { .. }) => Err(Failure::error(&error)),
+        Err(error) => Err(Failure::error(&error)),
     }
 }
 
 /// Repeats `attempt` until it returns a lock, for at most `--timeout`; 0 means forever.
-fn wait_for_lock<T>(
+pub(crate) fn wait_for_lock<T>(
     invocation: &Invocation,
     on_timeout: &str,
     mut attempt: impl FnMut() -> Result<Option<T>, Failure>,

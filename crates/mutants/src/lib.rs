@@ -188,6 +188,39 @@ mutants! {
     ResumeTooLate,
     /// A watcher that reconnects begins one revision too early, and accepts all events as new.
     ResumeTooEarly,
+
+    // The backup. They come last: see `Mutant::is_of_backup`.
+    /// A restore takes a fork without writes for the newest state of its parent.
+    ForkHidesParent,
+    /// `--to-time` trusts the times at which a member applied the entries, also late.
+    TrustApplyTimes,
+    /// Times are recorded by the writer's own clock, whatever the other members' clocks show.
+    TrustOwnClock,
+    /// Log files are joined without a check of their content.
+    JoinUnchecked,
+    /// Old copies are removed without a check of the copy that replaces them.
+    ExpireUnchecked,
+    /// A member without a key looks for encrypted files only under its own cluster ID.
+    EncryptionByClusterId,
+    /// A maximum age of 0 expires all but the newest copy.
+    ZeroAgeExpiresAll,
+    /// A replay skips the compactions.
+    ReplayWithoutCompaction,
+    /// One object that cannot be read fails every restore.
+    ObjectFailsAll,
+    /// Upkeep runs only after a successful upload.
+    UpkeepWaitsForUpload,
+    /// The head has no new name in a store that refuses to overwrite.
+    OverwriteHead,
+    /// The planner does not list again when retention has removed an object.
+    ListOnce,
+}
+
+impl Mutant {
+    /// Whether the backup's simulation must find it, instead of the cluster's.
+    pub fn is_of_backup(self) -> bool {
+        self as usize >= Mutant::ForkHidesParent as usize
+    }
 }
 
 /// Whether this build contains the injected bugs.

@@ -15,7 +15,7 @@ use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::{self, DataDir, Layout};
 use retcd_storage::encryption::{Keys, Source};
 use retcd_storage::fs::RealFs;
-use retcd_storage::wal;
+use retcd_storage::wal::{self, unused_mark};
 use retcd_storage_thread::encryption::{self, Encryption};
 use retcd_storage_thread::{self as storage_thread, damage};
 use retcd_telemetry::reminder::Reminder;
@@ -83,9 +83,11 @@ pub async fn load_keys(
 pub fn lock(layout: &Layout, waits: bool) -> Result<DataDir, Error> {
     const PAUSE: Duration = Duration::from_millis(100);
     let mut warning = Reminder::default();
+    let mut waits_for_tool = false;
     loop {
         match DataDir::open(layout.clone()) {
             Err(data_dir::Error::Locked { path }) if waits => {
+                waits_for_tool |= layout.is_unfinished();
                 if warning.is_due() {
                     tracing::warn!(
                         path = %path.display(),
@@ -95,7 +97,7 @@ pub fn lock(layout: &Layout, waits: bool) -> Result<DataDir, Error> {
                 std::thread::sleep(PAUSE);
             }
             opened => {
-                let data_dir = opened?;
+                let data_dir = if waits_for_tool { opened?.expect_files()? } else { opened? };
                 retcd_conversion::finish_export(&data_dir).map_err(Failure::from)?;
                 return Ok(data_dir);
             }
@@ -206,6 +208,9 @@ fn try_boot(
         Ok(machine)
     };
     let boot = bootstrap::boot(config, data_dir, open, context, joined)?;
+    if let Err(error) = mark_unused_log(data_dir.layout()) {
+        tracing::warn!(%error, "cannot record which WAL this member uses");
+    }
     if let Err(error) =
         Origin::record(data_dir.layout(), config.quota_backend_bytes, config.learners_max())
     {
@@ -213,6 +218,14 @@ fn try_boot(
     }
     replacement::note_start(data_dir.layout(), boot.ids.member)?;
     Ok((boot, backend.expect("the state machine was opened")))
+}
+
+fn mark_unused_log(layout: &Layout) -> std::io::Result<()> {
+    let (own, default) = (layout.wal_dir(), Layout::new(layout.data_dir(), None).wal_dir());
+    if wal::exists(&RealFs, &default) && default.canonicalize()? != own.canonicalize()? {
+        unused_mark::set(&default, true)?;
+    }
+    unused_mark::set(&own, false)
 }
 
 pub fn backend_options(config: &Config, context: &StartContext<'_>) -> backend::Options {

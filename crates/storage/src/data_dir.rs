@@ -5,12 +5,14 @@
 
 use std::fs::{DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::fs::is_shortage;
 use crate::sys;
 
+/// The name of `member` while a tool [creates](crate::new_data_dir) it.
+pub(crate) const UNFINISHED: &str = ".restoring";
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 /// Magic number of a bbolt file, after the 16-byte header of its first and of its second page.
@@ -28,6 +30,13 @@ pub enum Error {
 
     #[error("data dir: {} is in use: another process holds its lock", path.display())]
     Locked { path: PathBuf },
+
+    #[error(
+        "data dir: {} was left by a restore, recovery or export that did not finish: repeat that \
+         command, or remove this directory to start without its data",
+        path.display()
+    )]
+    Unfinished { path: PathBuf },
 }
 
 /// The paths inside a data directory.
@@ -50,6 +59,17 @@ impl Layout {
     /// member.
     pub fn of_arbiter(data_dir: impl Into<PathBuf>) -> Self {
         Layout { data_dir: data_dir.into(), wal_dir: None, member: "arbiter" }
+    }
+
+    /// Where a tool [creates](crate::new_data_dir) a member's files.
+    pub(crate) fn unfinished(data_dir: PathBuf, wal_dir: Option<PathBuf>) -> Self {
+        Layout { data_dir, wal_dir, member: UNFINISHED }
+    }
+
+    /// Whether a tool is creating the member's files, or was killed while it did.
+    pub fn is_unfinished(&self) -> bool {
+        // Older releases have started members beside that directory.
+        self.data_dir.join(UNFINISHED).exists() && !has_member_files(&self.member_dir())
     }
 
     pub fn data_dir(&self) -> &Path {
@@ -116,11 +136,14 @@ impl DataDir {
     /// The directory of the log is not created: without it the member is a new one.
     ///
     /// # Errors
-    /// [`Error::Locked`]; I/O.
+    /// [`Error::Locked`]; [`Error::Unfinished`]; I/O.
     pub fn open(layout: Layout) -> Result<Self, Error> {
         create_dir(&layout.data_dir)?;
         let data_dir = Self::open_existing(layout)?;
         let layout = &data_dir.layout;
+        if layout.is_unfinished() {
+            return Err(Error::Unfinished { path: layout.data_dir.join(UNFINISHED) });
+        }
         warn_about_mode(&layout.data_dir)?;
         for dir in [layout.member_dir(), layout.snap_dir()] {
             create_dir(&dir)?;
@@ -129,6 +152,20 @@ impl DataDir {
         sync_dir(&layout.member_dir())?;
         sync_dir(&layout.data_dir)?;
         Ok(data_dir)
+    }
+
+    /// For a member that has waited for a tool. If the tool has failed, the directory is marked as
+    /// unfinished again, so that no start bootstraps an empty cluster in it.
+    ///
+    /// # Errors
+    /// [`Error::Unfinished`]; I/O.
+    pub fn expect_files(self) -> Result<Self, Error> {
+        let (member_dir, path) = (self.layout.member_dir(), self.layout.data_dir.join(UNFINISHED));
+        if has_member_files(&member_dir) {
+            return Ok(self);
+        }
+        rename(&member_dir, &path)?;
+        Err(Error::Unfinished { path })
     }
 
     pub fn layout(&self) -> &Layout {
@@ -194,11 +231,11 @@ fn set_content_aside(dir: &Path) -> Result<Option<PathBuf>, Error> {
     Ok(Some(aside))
 }
 
-fn rename(from: &Path, to: &Path) -> Result<(), Error> {
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Error> {
     std::fs::rename(from, to).map_err(io_error("rename", from))
 }
 
-fn remove_dir(path: &Path) -> Result<(), Error> {
+pub(crate) fn remove_dir(path: &Path) -> Result<(), Error> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(io_error("remove", path)(error))
@@ -207,7 +244,19 @@ fn remove_dir(path: &Path) -> Result<(), Error> {
     }
 }
 
-fn list(dir: &Path) -> Result<Vec<PathBuf>, Error> {
+/// Removes everything in a directory.
+pub(crate) fn clear_dir(dir: &Path) -> Result<(), Error> {
+    for path in list(dir)? {
+        if path.is_dir() {
+            remove_dir(&path)?;
+        } else {
+            std::fs::remove_file(&path).map_err(io_error("remove", &path))?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn list(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let entries = std::fs::read_dir(dir).map_err(io_error("list", dir))?;
     entries.map(|entry| entry.map(|entry| entry.path()).map_err(io_error("list", dir))).collect()
 }
@@ -253,7 +302,7 @@ fn has_magic(path: &Path, magic: u32, offsets: &[u64]) -> Result<bool, Error> {
     Ok(false)
 }
 
-fn create_dir(path: &Path) -> Result<(), Error> {
+pub(crate) fn create_dir(path: &Path) -> Result<(), Error> {
     DirBuilder::new().recursive(true).mode(DIR_MODE).create(path).map_err(|source| Error::Io {
         operation: "create",
         path: path.to_path_buf(),
@@ -261,10 +310,12 @@ fn create_dir(path: &Path) -> Result<(), Error> {
     })
 }
 
-fn lock(path: &Path) -> Result<File, Error> {
+pub(crate) fn lock(path: &Path) -> Result<File, Error> {
     let failed = |source| Error::Io { operation: "lock", path: path.to_path_buf(), source };
     let dir = File::open(path).map_err(failed)?;
-    if sys::try_flock(&dir).map_err(failed)? {
+    // A tool that fails removes the directory that it has made, and then releases the lock.
+    let is_removed = || dir.metadata().is_ok_and(|it| it.nlink() == 0) && !path.exists();
+    if sys::try_flock(&dir).map_err(failed)? && !is_removed() {
         Ok(dir)
     } else {
         Err(Error::Locked { path: path.to_path_buf() })
@@ -318,7 +369,7 @@ fn test_writable(dir: &Path) -> Result<(), Error> {
     }
 }
 
-fn sync_dir(path: &Path) -> Result<(), Error> {
+pub(crate) fn sync_dir(path: &Path) -> Result<(), Error> {
     File::open(path).and_then(|dir| dir.sync_all()).map_err(|source| Error::Io {
         operation: "sync",
         path: path.to_path_buf(),

@@ -16,6 +16,7 @@ pub mod data_dir;
 pub mod directories;
 pub mod encryption;
 pub mod fs;
+pub mod new_data_dir;
 pub mod snapshot;
 mod sys;
 pub mod wal;

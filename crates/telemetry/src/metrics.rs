@@ -187,7 +187,7 @@ metrics! {
     request_memory_bytes: GaugeVec<1> = by(["use"]), "retcd_request_memory_bytes", "Memory held for requests, out of the budget --experimental-request-memory-bytes: answers, requests, proposals (not committed yet), unwritten (applied changes that the database file does not have), watches, snapshots.";
     disk_shortage: GaugeVec<1> = by(["file"]), "retcd_disk_shortage", "1 while the log or the database cannot grow for lack of disk space. Writes that need space are refused.";
     backup_is_writing: Gauge = one(), "retcd_backup_is_writing", "1 while this member writes the backup.";
-    backup_lag_seconds: Gauge = one(), "retcd_backup_lag_seconds", "Age of the oldest applied entry that is not in the backup. Members that do not write the backup check every 5 seconds.";
+    backup_lag_seconds: Gauge = one(), "retcd_backup_lag_seconds", "Age of the oldest applied entry that is not in the backup. Members that do not write the backup check every 5 seconds, or every 10 in a bucket.";
     backup_last_copy_timestamp_seconds: Gauge = one(), "retcd_backup_last_copy_timestamp_seconds", "Time of the last full copy in the backup, on the member that writes it.";
     backup_has_problem: Gauge = one(), "retcd_backup_has_problem", "1 while `etcdctl endpoint status` reports a backup problem.";
     backup_failures_total: Counter = one(), "retcd_backup_failures_total", "Failed attempts to write or inspect the backup; each is retried.";

@@ -20,13 +20,21 @@ pub struct BucketFaults {
     pub ignores_start_after: bool,
     /// Each page of a list names the last object of the page before again, and all in reverse order.
     pub is_untidy: bool,
+    /// Refuses the requests that are signed with this access key.
+    pub expired_key: Option<&'static str>,
     /// Names in a page.
     pub page: usize,
 }
 
 impl Default for BucketFaults {
     fn default() -> Self {
-        BucketFaults { refusal: None, ignores_start_after: false, is_untidy: false, page: 1000 }
+        BucketFaults {
+            refusal: None,
+            expired_key: None,
+            ignores_start_after: false,
+            is_untidy: false,
+            page: 1000,
+        }
     }
 }
 
@@ -47,6 +55,7 @@ struct State {
     faults: BucketFaults,
     /// The heads of all requests.
     requests: Vec<String>,
+    last_headers: String,
     is_listening: bool,
     connections: Vec<TcpStream>,
 }
@@ -129,6 +138,11 @@ impl BucketServer {
     pub fn requests(&self) -> Vec<String> {
         self.shared.lock().requests.clone()
     }
+
+    /// The header lines of the last request, in lower case.
+    pub fn last_headers(&self) -> String {
+        self.shared.lock().last_headers.clone()
+    }
 }
 
 impl Drop for BucketServer {
@@ -172,7 +186,7 @@ impl Shared {
         let mut reader = BufReader::new(stream);
         loop {
             let head = read_line(&mut reader)?;
-            let mut length = 0;
+            let (mut length, mut headers) = (0, String::new());
             loop {
                 let line = read_line(&mut reader)?.to_ascii_lowercase();
                 if line.is_empty() {
@@ -181,10 +195,11 @@ impl Shared {
                 if let Some(value) = line.strip_prefix("content-length:") {
                     length = value.trim().parse().ok()?;
                 }
+                headers.extend([&line, "\n"]);
             }
             let mut body = vec![0; length];
             reader.read_exact(&mut body).ok()?;
-            let response = self.answer(&head, body)?;
+            let response = self.answer(&head, headers, body)?;
             let mut bytes = format!(
                 "HTTP/1.1 {} Status\r\ncontent-length: {}\r\n{}\r\n",
                 response.status,
@@ -199,9 +214,14 @@ impl Shared {
         }
     }
 
-    fn answer(&self, head: &str, body: Vec<u8>) -> Option<Response> {
+    fn answer(&self, head: &str, headers: String, body: Vec<u8>) -> Option<Response> {
         let mut state = self.lock();
         state.requests.push(head.to_owned());
+        let is_expired = |key| headers.contains(&format!("credential={key}/"));
+        if state.faults.expired_key.is_some_and(is_expired) {
+            return Some(Response::new(400, "<Error><Code>ExpiredToken</Code></Error>".to_owned()));
+        }
+        state.last_headers = headers;
         if let Some((status, text)) = state.faults.refusal.clone() {
             return Some(Response::new(status, text));
         }

@@ -2,7 +2,7 @@
 
 use retcd_state_machine::history::HistoryRecord;
 
-use super::{Extent, Plan};
+use super::{Extent, Omission, Plan};
 use crate::names::{HistoryName, Position};
 use crate::{Catalog, Error, Keys, Store};
 
@@ -19,15 +19,39 @@ pub struct Location<'a> {
     pub histories: Vec<Surveyed<'a>>,
     /// An [`Error::Unencrypted`] for each history that the keys do not trust.
     pub untrusted: Vec<(HistoryName, Error)>,
+    pub omissions: Vec<Omission>,
 }
 
 impl<'a> Location<'a> {
+    /// Reads what a restore needs to choose a history.
+    ///
     /// # Errors
     /// No history is readable; the store does not answer.
     pub async fn read(store: &'a Store, keys: Option<&'a Keys>) -> Result<Self, Error> {
-        let mut location = Location { histories: Vec::new(), untrusted: Vec::new() };
-        for history in Catalog::histories(store).await? {
-            let mut surveyed = Surveyed::read(store, keys, history).await.unwrap_or_else(|error| {
+        Self::read_as(store, keys, false).await
+    }
+
+    /// Also reads the ends of all copies and the beginning of each log.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn survey(store: &'a Store, keys: Option<&'a Keys>) -> Result<Self, Error> {
+        Self::read_as(store, keys, true).await
+    }
+
+    async fn read_as(
+        store: &'a Store,
+        keys: Option<&'a Keys>,
+        surveys: bool,
+    ) -> Result<Self, Error> {
+        let mut location =
+            Location { histories: Vec::new(), untrusted: Vec::new(), omissions: Vec::new() };
+        let names = Catalog::histories(store).await?;
+        // The records in old copies show how several histories are related.
+        let surveys = surveys || names.len() > 1;
+        for history in names {
+            let read = Surveyed::read(store, keys, history, surveys).await;
+            let mut surveyed = read.unwrap_or_else(|error| {
                 let plan = Plan::of(store, keys, Catalog { history, ..Catalog::default() });
                 Surveyed { plan, extent: Extent::default(), unreadable: Some(error) }
             });
@@ -44,6 +68,7 @@ impl<'a> Location<'a> {
             }
         }
         location.histories.sort_by_key(|it| it.extent.first.time_ms);
+        location.find_omissions().await?;
         if location.histories.iter().any(|it| it.unreadable.is_none()) {
             return Ok(location);
         }
@@ -73,6 +98,19 @@ impl<'a> Location<'a> {
         self.histories.windows(2).all(|pair| pair[1].follows(&pair[0]))
     }
 
+    /// Whether a later history has taken the place of this one.
+    pub fn is_superseded(&self, history: &Surveyed<'_>) -> bool {
+        let mut later =
+            self.histories.iter().skip_while(|it| it.plan.name() != history.plan.name());
+        later.next();
+        let parent = |it: &Surveyed<'_>| it.plan.record()?.fork()?.parent;
+        later.any(|it| {
+            let is_retry = it.plan.name().cluster_id == history.plan.name().cluster_id
+                || parent(it).is_some() && parent(it) == parent(history);
+            it.follows(history) || is_retry && !it.overlaps(history)
+        })
+    }
+
     /// The pairs of different clusters that have written at the same time.
     pub fn concurrent(&self) -> Vec<[HistoryName; 2]> {
         let pairs = self.histories.iter().enumerate().filter_map(|(at, later)| {
@@ -89,8 +127,12 @@ impl<'a> Surveyed<'a> {
         store: &'a Store,
         keys: Option<&'a Keys>,
         name: HistoryName,
+        surveys: bool,
     ) -> Result<Self, Error> {
         let mut plan = Plan::read(store, keys, name).await?;
+        if surveys {
+            plan.check_manifests().await?;
+        }
         let extent = plan.extent().await?;
         let unreadable = if extent.spans.is_empty() { plan.take_obstacle() } else { None };
         Ok(Surveyed { plan, extent, unreadable })
@@ -110,7 +152,18 @@ impl<'a> Surveyed<'a> {
         earlier.extent.last.time_ms > self.extent.first.time_ms
     }
 
-    fn follows(&self, earlier: &Self) -> bool {
+    /// Whether this is the earlier history's log in a new directory, and not a restored one.
+    pub(super) fn continues_log_of(&self, earlier: &Self) -> bool {
+        let (own, other) = (&self.plan, &earlier.plan);
+        let is_restored = own.record().zip(other.record());
+        let is_restored = is_restored.is_some_and(|(own, other)| own.is_restored_from(other));
+        own.record_pairs(other).any(|[own, other]| own.shares_mark(other))
+            || !is_restored
+                && own.name().cluster_id == other.name().cluster_id
+                && own.first_index() >= other.known_end().index
+    }
+
+    pub(super) fn follows(&self, earlier: &Self) -> bool {
         let (Extent { first, last, spans, .. }, before) = (&self.extent, earlier.extent.last);
         let has_later_revisions = first.revision >= before.revision;
         if let (Some(own), Some(other)) = (self.plan.record(), earlier.plan.record()) {

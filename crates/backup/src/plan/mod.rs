@@ -16,19 +16,29 @@
 //! |---|---|
 //! | `objects` | which objects are usable |
 //! | `extent` | which revisions and times they cover |
+//! | `time` | which entry was the newest one at a time |
 //! | `location` | how the histories at a location are related |
+//! | `forks` | which of them leave out writes of their parents |
 
 mod extent;
+mod forks;
 mod location;
 mod objects;
+mod time;
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use retcd_state_machine::history::HistoryRecord;
 
 pub use self::extent::{Extent, Point, Span};
+pub use self::forks::{End, Omission};
 pub use self::location::{Location, Surveyed};
+pub(crate) use self::objects::Cursor;
+pub use self::time::{Bracket, Pair};
 use crate::catalog::{Catalog, Copy};
 use crate::head::{Head, Manifest, Proof, Slot};
-use crate::names::{HistoryName, LogName, Position};
+use crate::names::{CopyName, HistoryName, LogName, Position};
 use crate::{Error, Keys, Store};
 
 /// What one history can restore.
@@ -39,7 +49,17 @@ pub struct Plan<'a> {
     pub(crate) listed: Catalog,
     /// The objects that are not known to be unusable.
     pub(crate) usable: Catalog,
-    discarded_log: Vec<LogName>,
+    discarded_log: BTreeSet<LogName>,
+    discarded_copies: BTreeSet<CopyName>,
+    untrusted_copies: BTreeSet<CopyName>,
+    /// The indexes at which overlapping objects were compared, and at which two logs were found.
+    compared: Vec<RangeInclusive<u64>>,
+    contested: Vec<RangeInclusive<u64>>,
+    is_of_writer: bool,
+    /// Whether the ends of all copies were read, and not only those that a target needs.
+    is_surveyed: bool,
+    unanswered_reads: usize,
+    expiries: usize,
     pub(crate) head: Option<Head>,
     /// From the head, or else from the newest copy that has one.
     manifest: Option<Manifest>,
@@ -54,8 +74,6 @@ pub(crate) enum Target {
     Newest,
     /// The entry that makes this revision.
     Revision(i64),
-    /// Milliseconds since 1970.
-    Time(i64),
     Entry(Position),
 }
 
@@ -91,7 +109,15 @@ impl<'a> Plan<'a> {
             keys,
             usable: catalog.clone(),
             listed: catalog,
-            discarded_log: Vec::new(),
+            discarded_log: BTreeSet::new(),
+            discarded_copies: BTreeSet::new(),
+            untrusted_copies: BTreeSet::new(),
+            compared: Vec::new(),
+            contested: Vec::new(),
+            is_of_writer: false,
+            is_surveyed: false,
+            unanswered_reads: 0,
+            expiries: 0,
             head: None,
             manifest: None,
             other_records: Vec::new(),
@@ -99,14 +125,18 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Reads the names, the heads, the copies' manifests, and log objects that overlap.
+    pub(crate) fn of_writer(store: &'a Store, keys: Option<&'a Keys>, catalog: Catalog) -> Self {
+        Plan { is_of_writer: true, ..Plan::of(store, keys, catalog) }
+    }
+
+    /// Reads the names, the heads, the end of the newest copy, and overlapping objects after it.
     async fn read(
         store: &'a Store,
         keys: Option<&'a Keys>,
         history: HistoryName,
     ) -> Result<Self, Error> {
         // The head is read first, so that a running writer's head is not ahead of the listing.
-        let latest = Head::read(store, keys, history, Slot::Latest).await;
+        let latest = Head::read_newest(store, keys, history).await;
         let rival = Head::read(store, keys, history, Slot::Rival).await;
         let mut plan = Plan::of(store, keys, Catalog::read(store, history).await?);
         let lacks_head = matches!(latest, Ok(None));
@@ -114,9 +144,16 @@ impl<'a> Plan<'a> {
         plan.manifest = plan.head.as_ref().map(|head| head.manifest.clone());
         if plan.is_short() {
             // A listing misses objects that are joined meanwhile.
-            plan.list_log_again().await?;
+            plan.list_again().await?;
         }
-        plan.check_manifests().await?;
+        let newest = plan.listed.newest_copy();
+        if let Some(lost) =
+            plan.head.as_ref().and_then(|it| it.copy).filter(|it| Some(*it) > newest)
+        {
+            let name = format!("{history}/copies/{:020}-*", lost.index);
+            plan.faults.push(Error::Damaged { name, reason: "the copy is missing or incomplete" });
+        }
+        plan.check_newest_copy().await?;
         // Older releases write neither a head nor manifests.
         let name = Slot::Latest.name(history);
         if lacks_head && plan.manifest.is_some() && store.get(&name).await?.is_none() {
@@ -127,7 +164,8 @@ impl<'a> Plan<'a> {
             let index = plan.head.as_ref().map_or(0, |head| head.fork_index(&rival));
             plan.discard_fork(index..=u64::MAX);
         }
-        plan.check_overlaps().await?;
+        let newest = plan.usable.newest_copy().unwrap_or_default();
+        plan.check_overlaps(newest.index..=u64::MAX).await?;
         Ok(plan)
     }
 
@@ -158,6 +196,14 @@ impl<'a> Plan<'a> {
 
     pub(crate) fn proof(&self) -> Option<Proof> {
         self.head.as_ref()?.proof
+    }
+
+    /// Returns whether the writer has recorded another hash since the head was read.
+    pub(crate) async fn read_newer_proof(&mut self) -> Result<bool, Error> {
+        let head = Head::read_newest_usable(self.store, self.keys, self.name()).await?;
+        let Some(head) = head.filter(|it| it.proof != self.proof()) else { return Ok(false) };
+        self.head = Some(head);
+        self.list_again().await.map(|_| true)
     }
 
     /// Why objects were discarded so far.
@@ -204,7 +250,6 @@ impl<'a> Plan<'a> {
         let is_before = |start: &Start| match target {
             Target::Newest => true,
             Target::Revision(revision) => start.point().revision < revision,
-            Target::Time(time_ms) => start.point().time_ms <= time_ms,
             Target::Entry(position) => start.position() <= position,
         };
         let before = self.starts().filter(is_before).max_by_key(reach);
@@ -213,11 +258,24 @@ impl<'a> Plan<'a> {
         at.filter(|at| before.is_none_or(|before| reach(&before).0 < at.position())).or(before)
     }
 
-    /// The time up to which the state after `position` is known to have all acknowledged writes.
-    pub(crate) fn confirmed_ms(&self, position: Position) -> i64 {
-        let head = self.head.iter().filter(|head| head.applied() <= position.index);
-        let copies = self.listed.copies.iter().filter(|copy| copy.position() == position);
-        head.map(|head| head.time_ms).chain(copies.map(Copy::time_ms)).max().unwrap_or(0)
+    /// The index up to which a replay to the target may read.
+    pub(crate) fn bound_of(&self, target: Target) -> u64 {
+        match target {
+            Target::Newest => u64::MAX,
+            Target::Revision(revision) => {
+                // The revision in a copy's name may be higher than its own.
+                let mut later = self.usable.copies.iter().filter(|it| it.revision() > revision);
+                later.nth(1).map_or(u64::MAX, |copy| copy.position().index)
+            }
+            Target::Entry(position) => position.index,
+        }
+    }
+
+    pub(crate) fn take_unanswered_read(&mut self) -> Option<Error> {
+        let is_unanswered = |it: &Error| matches!(it, Error::Store { .. }) && !it.is_refusal();
+        let at =
+            self.faults.iter().rposition(is_unanswered).filter(|_| self.unanswered_reads > 0)?;
+        Some(self.faults.remove(at))
     }
 
     /// Takes a fault that the user can resolve with a key or a permission, so that a restore does

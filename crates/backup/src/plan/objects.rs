@@ -1,86 +1,128 @@
 //! Reads objects for a [`Plan`], and discards those that are unusable.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
+
+use retcd_mutants::{Mutant, is_on};
 
 use super::Plan;
 use crate::catalog::{Catalog, Copy};
-use crate::log::{LogContent, LogReader, Sections};
+use crate::copy::CopyEnd;
+use crate::log::{Check, LogContent, LogFile, LogReader, Sections};
 use crate::names::{LogName, Position};
-use crate::{Batch, Error, copy};
+use crate::{Error, copy};
 
-impl Plan<'_> {
+/// Each of these reads has been retried for seconds. After more, the store is taken to be down.
+const UNANSWERED_READS_MAX: usize = 3;
+/// How often a copy may expire under a reader.
+const EXPIRIES_MAX: usize = 8;
+
+/// Where a reader is in the log.
+#[derive(Default)]
+pub(crate) struct Cursor<'a> {
+    route: VecDeque<LogName>,
+    file: Option<(LogName, Sections<'a>)>,
+}
+
+impl<'a> Plan<'a> {
     /// Reads every usable object.
     ///
     /// # Errors
     /// The store does not answer. Unusable objects become [`faults`](Self::faults).
     pub(super) async fn check_all(&mut self) -> Result<(), Error> {
-        for copy in self.usable.copies.clone() {
-            let read =
-                copy::read_parts(self.store, self.keys, self.name(), &copy, &mut |_| Ok(())).await;
-            if let Err(error) = read {
-                self.discard_copy(&copy, error).await?;
+        self.check_manifests().await?;
+        let (end, mut copies, mut log) = (self.known_end(), BTreeSet::new(), BTreeSet::new());
+        // Objects that upkeep has removed meanwhile have replacements, which need a check too.
+        loop {
+            let checked = copies.len() + log.len();
+            for copy in self.usable.copies.clone() {
+                let is_replacement = copies.is_empty() || copy.position() <= end;
+                if (is_replacement || self.usable.copies[0] == copy) && copies.insert(copy.name) {
+                    let (store, keys, history) = (self.store, self.keys, self.name());
+                    let read = copy::read_parts(store, keys, history, &copy, &mut |_| Ok(())).await;
+                    if let Err(error) = read {
+                        self.discard_copy(&copy, error).await?;
+                    }
+                }
+            }
+            for object in self.usable.log.clone() {
+                if object.name.before < end && log.insert(object.name) {
+                    self.read_log(&object.name, Check::All).await?;
+                }
+            }
+            if copies.len() + log.len() == checked {
+                return self.check_overlaps(0..=u64::MAX).await;
             }
         }
-        for object in self.usable.log.clone() {
-            self.read_log(&object.name, Sections::All).await?;
-        }
-        Ok(())
     }
 
     /// Discards copies until the newest one has all its parts and a known key.
     pub(crate) async fn check_newest_copy(&mut self) -> Result<(), Error> {
         while let Some(newest) = self.usable.copies.last().copied()
-            && !self.check_manifest(&newest).await?
+            && self.check_copy(&newest).await?.is_none()
         {}
         Ok(())
     }
 
     pub(super) async fn check_manifests(&mut self) -> Result<(), Error> {
-        let newest = self.listed.newest_copy();
-        if let Some(lost) =
-            self.head.as_ref().and_then(|it| it.copy).filter(|it| Some(*it) > newest)
-        {
-            let name = format!("{}/copies/{:020}-*", self.name(), lost.index);
-            self.faults.push(Error::Damaged { name, reason: "the copy is missing or incomplete" });
-        }
-        for copy in self.usable.copies.clone().iter().rev() {
-            self.check_manifest(copy).await?;
+        if !std::mem::replace(&mut self.is_surveyed, true) {
+            for copy in self.usable.copies.clone().iter().rev() {
+                self.check_copy(copy).await?;
+            }
         }
         Ok(())
     }
 
-    /// Returns false if the copy was discarded.
-    async fn check_manifest(&mut self, copy: &Copy) -> Result<bool, Error> {
+    /// Reads the last object of a copy. `None` if the copy is not among the usable ones any more.
+    pub(crate) async fn check_copy(&mut self, copy: &Copy) -> Result<Option<CopyEnd>, Error> {
+        if self.usable.copies.iter().all(|it| it.name != copy.name) {
+            return Ok(None);
+        }
         match copy::check(self.store, self.keys, self.name(), copy, self.record()).await {
-            Ok(manifest) => {
-                self.other_records.extend(manifest.iter().map(|it| it.history.clone()));
-                self.manifest = self.manifest.take().or(manifest);
-                Ok(true)
+            Ok(end) => {
+                let records = end.manifest.iter().map(|it| it.history.clone());
+                self.other_records.extend(records);
+                self.manifest = self.manifest.take().or_else(|| end.manifest.clone());
+                Ok(Some(end))
             }
-            Err(error) => self.discard_copy(copy, error).await.map(|()| false),
+            Err(error) => self.discard_copy(copy, error).await.map(|()| None),
         }
     }
 
     /// # Errors
     /// `error` itself, if it is not about this copy.
     pub(crate) async fn discard_copy(&mut self, copy: &Copy, error: Error) -> Result<(), Error> {
-        self.usable.copies.retain(|it| it != copy);
-        let has_expired = matches!(error, Error::Damaged { .. })
-            && !copy::is_complete(self.store, self.name(), &copy.name).await?;
-        if matches!(error, Error::Unencrypted { .. }) {
-            self.listed.copies.retain(|it| it != copy);
+        self.usable.copies.retain(|it| it.name != copy.name);
+        self.discarded_copies.insert(copy.name);
+        let is_gone = matches!(error, Error::Damaged { .. })
+            && matches!(copy::is_complete(self.store, self.name(), &copy.name).await, Ok(false));
+        if is_gone {
+            self.expiries += 1;
+            if self.expiries > EXPIRIES_MAX + self.listed.copies.len() {
+                return Err(Error::Outrun { history: self.name() });
+            }
+            return self.list_again().await.map(drop);
         }
-        if has_expired { Ok(()) } else { self.add_fault(error) }
+        if matches!(error, Error::Unencrypted { .. }) {
+            self.listed.copies.retain(|it| it.name != copy.name);
+            self.untrusted_copies.insert(copy.name);
+        }
+        self.add_fault(error)
     }
 
     /// # Errors
     /// `error` itself, if it does not concern a single object.
     pub(super) fn add_fault(&mut self, error: Error) -> Result<(), Error> {
         let is_fault = match &error {
-            // A file may have a bad sector, but an object store fails as a whole.
-            Error::Store { .. } => self.store.is_directory(),
+            Error::Store { .. } if self.store.is_directory() => true,
+            Error::Store { .. } if is_on(Mutant::ObjectFailsAll) => false,
+            // A writer would answer an outage with a new copy.
+            Error::Store { .. } if self.is_of_writer => error.is_archived(),
+            Error::Store { .. } => {
+                self.unanswered_reads += usize::from(!error.is_refusal());
+                self.unanswered_reads <= UNANSWERED_READS_MAX
+            }
             Error::Damaged { .. } | Error::Unencrypted { .. } => true,
             error => error.is_about_keys(),
         };
@@ -91,25 +133,20 @@ impl Plan<'_> {
         Ok(())
     }
 
-    fn log_reader(&self) -> LogReader<'_> {
-        LogReader {
-            store: self.store,
-            keys: self.keys,
-            history: self.name(),
-            record: self.record(),
-        }
-    }
-
     /// `None` if the object is not among the usable ones any more.
     pub(super) async fn read_log(
         &mut self,
         name: &LogName,
-        sections: Sections,
-    ) -> Result<Option<LogContent>, Error> {
-        match self.log_reader().read(name, sections).await {
-            Ok(Some(batches)) => return Ok(Some(batches)),
-            Ok(None) if self.usable.log.iter().all(|it| it.name != *name) => {}
-            Ok(None) => self.list_log_again().await?,
+        check: Check,
+    ) -> Result<Option<LogFile<'a>>, Error> {
+        if !self.usable.has(name) {
+            return Ok(None);
+        }
+        let Plan { store, keys, .. } = *self;
+        let reader = LogReader { store, keys, history: self.name(), record: self.record() };
+        match reader.read(name, check).await {
+            Ok(Some(file)) => return Ok(Some(file)),
+            Ok(None) => drop(self.list_again().await?),
             Err(error) => {
                 if matches!(error, Error::Unencrypted { .. }) {
                     // Anyone may have written it, so its name proves nothing.
@@ -118,76 +155,121 @@ impl Plan<'_> {
                 self.add_fault(error)?;
             }
         }
-        self.discard_log(|it| it == name);
+        self.discarded_log.insert(*name);
+        self.usable.log.retain(|it| it.name != *name);
         Ok(None)
     }
 
-    pub(super) async fn list_log_again(&mut self) -> Result<(), Error> {
-        self.usable.log = Catalog::read(self.store, self.name()).await?.log;
-        self.usable.log.retain(|it| !self.discarded_log.contains(&it.name));
-        Ok(())
+    /// Takes note of what a running writer has added, joined or expired. Returns whether the usable
+    /// objects have changed.
+    pub(crate) async fn list_again(&mut self) -> Result<bool, Error> {
+        if is_on(Mutant::ListOnce) {
+            return Ok(false);
+        }
+        let mut catalog = Catalog::read(self.store, self.name()).await?;
+        catalog.copies.retain(|it| !self.untrusted_copies.contains(&it.name));
+        // A copy that vanishes has expired only if there is a later one.
+        if catalog.newest_copy() >= self.listed.newest_copy() {
+            self.listed.copies.clone_from(&catalog.copies);
+        }
+        catalog.copies.retain(|it| !self.discarded_copies.contains(&it.name));
+        catalog.log.retain(|it| !self.discarded_log.contains(&it.name));
+        let before = std::mem::replace(&mut self.usable, catalog);
+        self.discard_contested();
+        Ok((before.copies, before.log) != (self.usable.copies.clone(), self.usable.log.clone()))
     }
 
-    fn discard_log(&mut self, is_unusable: impl Fn(&LogName) -> bool) {
-        let discarded = self.usable.log.extract_if(.., |it| is_unusable(&it.name));
-        self.discarded_log.extend(discarded.map(|it| it.name));
-    }
-
-    /// The next batches after `at`, without a gap; `None` at the reachable end.
-    pub(crate) async fn batches_after(
+    /// The next entries after `at`, without a gap; `None` at the reachable end. Each call must pass
+    /// the last entry of the one before.
+    pub(crate) async fn next_section(
         &mut self,
+        cursor: &mut Cursor<'a>,
         at: Position,
-    ) -> Result<Option<Vec<Batch>>, Error> {
+    ) -> Result<Option<LogContent>, Error> {
         loop {
-            let names = self.usable.log.iter().map(|object| object.name);
-            let next = names.filter(|name| name.continues(at)).max_by_key(|name| name.last);
-            let Some(next) = next else { return Ok(None) };
-            match self.read_log(&next, Sections::All).await?.map(|it| it.after(at)) {
-                Some(batches) if batches.is_empty() => {
-                    self.discard_fork(at.index..=next.last.index);
+            if let Some((name, sections)) = &mut cursor.file {
+                match sections.next()?.map(|section| section.after(at)) {
+                    Some(Some(section)) if section.batches.is_empty() => {}
+                    Some(Some(section)) => {
+                        let first = section.batches[0].entries[0].index;
+                        assert_eq!(first, at.index + 1, "the log has no gap");
+                        return Ok(Some(section));
+                    }
+                    Some(None) => {
+                        self.discard_fork(at.index..=name.last.index);
+                        *cursor = Cursor::default();
+                    }
+                    None => cursor.file = None,
                 }
-                Some(batches) => return Ok(Some(batches)),
-                None => {}
+                continue;
+            }
+            if !cursor.route.front().is_some_and(|name| name.continues(at)) {
+                cursor.route = self.usable.route(at).into();
+            }
+            let Some(name) = cursor.route.pop_front() else { return Ok(None) };
+            match self.read_log(&name, Check::All).await? {
+                Some(file) => cursor.file = Some((name, file.sections)),
+                None => cursor.route.clear(),
             }
         }
     }
 
-    /// Compares the entries that several objects have. They differ if two clusters have written to
-    /// this directory, or if two backups were merged.
-    pub(super) async fn check_overlaps(&mut self) -> Result<(), Error> {
-        let mut names: Vec<LogName> = self.usable.log.iter().map(|object| object.name).collect();
+    /// Compares the objects that have the same entries within these indexes. They differ if two
+    /// clusters have written to this directory, or if two backups were merged.
+    pub(crate) async fn check_overlaps(
+        &mut self,
+        indexes: RangeInclusive<u64>,
+    ) -> Result<(), Error> {
+        let (first, last) = (*indexes.start(), *indexes.end());
+        if self.compared.iter().any(|it| it.contains(&first) && it.contains(&last)) {
+            return Ok(());
+        }
+        self.compared.push(indexes);
+        let names = self.usable.log.iter().map(|object| object.name);
+        let mut names: Vec<LogName> =
+            names.filter(|name| name.last.index >= first && name.before.index < last).collect();
         names.sort_by_key(|name| (name.before.index, Reverse(name.last.index)));
         let (mut seen, mut end) = (BTreeMap::new(), 0);
-        let mut contested: Option<RangeInclusive<u64>> = None;
+        let mut contested: Option<(u64, u64)> = None;
         for (at, name) in names.iter().enumerate() {
             let overlaps_next =
                 names.get(at + 1).is_some_and(|it| it.before.index < name.last.index);
             let overlaps = name.before.index < end || overlaps_next;
             end = end.max(name.last.index);
-            if overlaps && let Some(batches) = self.read_log(name, Sections::All).await? {
-                seen = seen.split_off(&name.before.index);
-                for entry in batches.entries() {
+            if !overlaps {
+                continue;
+            }
+            let Some(mut file) = self.read_log(name, Check::All).await? else { continue };
+            seen = seen.split_off(&name.before.index);
+            while let Some(section) = file.sections.next()? {
+                for entry in section.entries() {
                     // Each first member has encoded the entries of term 1 itself.
                     let sum = (entry.term, (entry.term > 1).then(|| crc32c::crc32c(&entry.data)));
                     if *seen.entry(entry.index).or_insert(sum) != sum {
-                        let known = contested.unwrap_or(entry.index..=entry.index);
-                        contested =
-                            Some(entry.index.min(*known.start())..=entry.index.max(*known.end()));
+                        let (from, to) = contested.unwrap_or((entry.index, entry.index));
+                        contested = Some((entry.index.min(from), entry.index.max(to)));
                     }
                 }
             }
         }
-        if let Some(indexes) = contested {
-            self.discard_fork(indexes);
+        if let Some((from, to)) = contested {
+            self.discard_fork(from..=to);
         }
         Ok(())
     }
 
     /// Discards every object with one of these entries, since it may come from either cluster.
     pub(super) fn discard_fork(&mut self, indexes: RangeInclusive<u64>) {
-        let (first, last) = (*indexes.start(), *indexes.end());
-        self.discard_log(|name| name.last.index >= first && name.before.index < last);
-        self.usable.copies.retain(|copy| !indexes.contains(&copy.position().index));
-        self.faults.push(Error::Forked { history: self.name(), index: first });
+        self.faults.push(Error::Forked { history: self.name(), index: *indexes.start() });
+        self.contested.push(indexes);
+        self.discard_contested();
+    }
+
+    fn discard_contested(&mut self) {
+        for indexes in &self.contested {
+            let (first, last) = (*indexes.start(), *indexes.end());
+            self.usable.log.retain(|it| it.name.last.index < first || it.name.before.index >= last);
+            self.usable.copies.retain(|copy| !indexes.contains(&copy.position().index));
+        }
     }
 }

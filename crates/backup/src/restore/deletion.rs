@@ -26,8 +26,8 @@ pub(super) async fn last_deletion(
         if index == 0 || plan.start_for(target).is_none() {
             let key = String::from_utf8_lossy(key).into_owned();
             return Err(match shortfall {
-                None => Error::NeverDeleted { key },
-                Some(shortfall) => Error::DeletionUnknown { key, shortfall },
+                None => Error::NeverDeleted { key, compacted_revision: state.compacted_at_start },
+                Some(shortfall) => Error::DeletionUnknown { key, shortfall: shortfall.into() },
             });
         }
     }

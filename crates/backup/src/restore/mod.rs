@@ -9,20 +9,21 @@ use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-use retcd_state_machine::backend::Backend;
+use retcd_state_machine::history::HistoryRecord;
+use retcd_storage::backend::LmdbBackend;
 use retcd_storage::encryption;
 
 use self::deletion::last_deletion;
-use self::replay::{State, replay};
-use crate::names::HistoryName;
-use crate::plan::{Location, Plan, Point, Surveyed, Target};
+use self::replay::{State, no_start, replay};
+use crate::names::{HistoryName, Position};
+use crate::plan::{Bracket, Location, Plan, Point, Surveyed, Target};
 use crate::{Error, Manifest, Proof, Shortfall, format_time};
 
 /// Where a restore keeps its files.
 #[derive(Clone, Copy)]
 pub struct Work<'a> {
-    /// An existing directory.
-    pub dir: &'a Path,
+    /// The database file to create, in an existing directory.
+    pub database: &'a Path,
     /// The keys that encrypt the files.
     pub keys: &'a encryption::Keys,
 }
@@ -41,9 +42,11 @@ pub enum Moment {
 
 /// A restored state.
 pub struct Restored {
-    /// A database in the work directory.
-    pub backend: Arc<dyn Backend>,
+    /// At [`Work::database`].
+    pub backend: Arc<LmdbBackend>,
     pub history: HistoryName,
+    /// The last entry.
+    pub position: Position,
     /// The revision, and the time of the last entry or of the copy.
     pub point: Point,
     /// Whether [`Moment::Revision`] selects the same state. Changes of leases, users and limits
@@ -51,12 +54,14 @@ pub struct Restored {
     pub is_first_of_revision: bool,
     /// Why this is not known to be the requested state. Only set if the loss was accepted.
     pub shortfall: Option<Shortfall>,
+    /// For [`Moment::Time`].
+    pub bracket: Option<Bracket>,
 }
 
 /// Restores the state at `moment`, from the newest history that reaches back so far.
 ///
 /// # Errors
-/// The histories are no chain; the result would fall short, unless `accepts_loss`; I/O.
+/// The operator has to choose a history; the result would fall short, unless `accepts_loss`; I/O.
 pub async fn restore(
     location: &mut Location<'_>,
     moment: &Moment,
@@ -68,15 +73,28 @@ pub async fn restore(
     }
     let (mut moment, mut refusal) = (moment.clone(), None);
     let mut doubt = None;
-    for (at, Surveyed { plan, extent, unreadable }) in
-        location.histories.iter_mut().enumerate().rev()
-    {
+    for at in (0..location.histories.len()).rev() {
+        if !begins_later(&location.histories[at], &moment)
+            && let Some(omission) = location.undecided_omission(at).await?
+            // Both have this revision in common.
+            && !matches!(moment, Moment::Revision(it) if Some(it) <= omission.revision)
+        {
+            return Err(Error::Undecided(omission.into()));
+        }
+        let known_until = known_before(location, at);
+        let surveyed = &mut location.histories[at];
+        let Surveyed { plan, unreadable, .. } = surveyed;
         let result = async {
             unreadable.take().map_or(Ok(()), Err)?;
             let target = match moment {
                 Moment::Newest => Target::Newest,
                 Moment::Revision(revision) => Target::Revision(revision),
-                Moment::Time(time_ms) => Target::Time(time_ms),
+                Moment::Time(time_ms) => {
+                    let located = plan.locate(time_ms).await?.ok_or_else(|| no_start(plan))?;
+                    let target = Target::Entry(located.position);
+                    let restored = restore_from(plan, target, located.doubt, accepts_loss, work);
+                    return Ok(Restored { bracket: Some(located.bracket), ..restored.await? });
+                }
                 Moment::BeforeDelete(ref key) => {
                     let (deletion, shortfall) = last_deletion(plan, key, work).await?;
                     // The state before it may be in an earlier history.
@@ -87,13 +105,14 @@ pub async fn restore(
             restore_from(plan, target, doubt, accepts_loss, work).await
         };
         let result = result.await;
-        let begins_later = match moment {
-            Moment::Revision(revision) => revision < extent.first.revision,
-            Moment::Time(time_ms) => time_ms < extent.first.time_ms,
-            Moment::Newest | Moment::BeforeDelete(_) => false,
-        };
+        let (begins_later, extent) = (begins_later(surveyed, &moment), &surveyed.extent);
         match result {
-            Err(error @ Error::NeverDeleted { .. }) => refusal = Some(error),
+            // Otherwise the last deletion may have expired, and an earlier one would be wrong.
+            Err(error @ Error::NeverDeleted { compacted_revision, .. })
+                if compacted_revision <= known_until =>
+            {
+                refusal = Some(error);
+            }
             Err(Error::TooEarly { revision, .. }) if begins_later => {
                 let first = extent.spans.first().filter(|_| matches!(moment, Moment::Time(_)));
                 refusal =
@@ -106,6 +125,47 @@ pub async fn restore(
     }
     let untrusted = location.untrusted.pop().map(|(_, error)| error);
     Err(untrusted.or(refusal).expect("a location has a history"))
+}
+
+/// A time that selects exactly the restored state, for the restores of a cluster's other members.
+///
+/// # Errors
+/// The store does not answer.
+pub async fn time_of(
+    location: &mut Location<'_>,
+    moment: &Moment,
+    restored: &Restored,
+) -> Result<Option<i64>, Error> {
+    let history = location.histories.iter_mut().find(|it| it.plan.name() == restored.history);
+    let Surveyed { plan, extent, .. } = history.expect("it was restored from here");
+    if let (Moment::Time(time_ms), None) = (moment, restored.shortfall) {
+        return Ok(Some(*time_ms));
+    }
+    // The first one is by the writer's own clock, which may have been wrong.
+    let ends = extent.spans.iter().map(|span| span.last.time_ms);
+    for time_ms in [restored.point.time_ms].into_iter().chain(ends) {
+        let located = plan.locate(time_ms).await?;
+        if located.is_some_and(|it| it.position == restored.position && it.doubt.is_none()) {
+            return Ok(Some(time_ms));
+        }
+    }
+    Ok(None)
+}
+
+/// The revision up to which the earlier histories have the past of the history `at`.
+fn known_before(location: &Location<'_>, at: usize) -> i64 {
+    let Some(earlier) = location.histories[..at].last() else { return i64::MAX };
+    let Surveyed { plan, extent, .. } = &location.histories[at];
+    let start = plan.record().and_then(HistoryRecord::start_revision);
+    start.unwrap_or(extent.first.revision).max(earlier.extent.last.revision)
+}
+
+fn begins_later(Surveyed { extent, .. }: &Surveyed<'_>, moment: &Moment) -> bool {
+    match *moment {
+        Moment::Revision(revision) => revision < extent.first.revision,
+        Moment::Time(time_ms) => time_ms < extent.first.time_ms,
+        Moment::Newest | Moment::BeforeDelete(_) => false,
+    }
 }
 
 /// `doubt`: why the target itself may be wrong.
@@ -124,12 +184,29 @@ async fn restore_from(
         state = replay(plan, Target::Entry(agreed), None, work).await?;
     }
     let (history, point) = (plan.name(), state.point());
+    // The operator accepts the loss of objects, and not an outage of the store.
+    if matches!(shortfall, Some(Shortfall::Gap { .. }))
+        && let Some(error) = plan.take_unanswered_read()
+    {
+        return Err(error);
+    }
     if let Some(shortfall) = shortfall.filter(|_| !accepts_loss) {
         let obstacle = matches!(shortfall, Shortfall::Gap { .. }).then(|| plan.take_obstacle());
-        return Err(obstacle.flatten().unwrap_or(Error::Short { history, point, shortfall }));
+        let short = Error::Short { history, point, shortfall: shortfall.into() };
+        return Err(obstacle.flatten().unwrap_or(short));
     }
-    let is_first_of_revision = state.is_first_of_revision;
-    Ok(Restored { backend: state.finish()?, history, point, is_first_of_revision, shortfall })
+    let State { is_first_of_revision, position, .. } = state;
+    assert!(shortfall.is_none() || accepts_loss, "no loss is silent");
+    let backend = state.finish()?;
+    Ok(Restored {
+        backend,
+        history,
+        position,
+        point,
+        is_first_of_revision,
+        shortfall,
+        bracket: None,
+    })
 }
 
 /// Restores the newest state, and compares the hash that the running cluster recorded last.
@@ -137,6 +214,16 @@ async fn restore_from(
 /// # Errors
 /// The restore falls short or differs; no hash was recorded; I/O.
 pub async fn prove(plan: &mut Plan<'_>, work: Work<'_>) -> Result<Proof, Error> {
+    match compare_hash(plan, work).await {
+        // The state that was hashed may have expired meanwhile.
+        Err(Error::NoHash { .. }) if plan.read_newer_proof().await? => {
+            compare_hash(plan, work).await
+        }
+        result => result,
+    }
+}
+
+async fn compare_hash(plan: &mut Plan<'_>, work: Work<'_>) -> Result<Proof, Error> {
     let (history, proof) = (plan.name(), plan.proof());
     // The second replay is needed if the newest copy is newer than the hash.
     for target in [Target::Newest].into_iter().chain(proof.map(|it| Target::Entry(it.position))) {
@@ -145,7 +232,11 @@ pub async fn prove(plan: &mut Plan<'_>, work: Work<'_>) -> Result<Proof, Error> 
             state => state?,
         };
         if let Some(shortfall) = state.shortfall {
-            return Err(Error::Short { history, point: state.point(), shortfall });
+            return Err(Error::Short {
+                history,
+                point: state.point(),
+                shortfall: shortfall.into(),
+            });
         }
         if let Some(proof) = proof.filter(|_| state.is_proven) {
             return Ok(proof);

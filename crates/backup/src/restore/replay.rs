@@ -3,22 +3,26 @@
 
 use std::sync::Arc;
 
-use retcd_api::raftpb::{Entry, EntryType};
+use retcd_api::raftpb::Entry;
 use retcd_conversion::{LEARNER_LIMIT_GUESSES, LearnerLimit, Replay};
-use retcd_state_machine::backend::{Backend, MemoryBackend};
-use retcd_state_machine::entry::decode_request;
+use retcd_state_machine::backend::MemoryBackend;
+use retcd_storage::backend::LmdbBackend;
 
 use super::Work;
+use crate::log::is_about_members;
 use crate::names::Position;
-use crate::plan::{Plan, Point, Start, Target};
+use crate::plan::{Cursor, Plan, Point, Start, Target};
 use crate::{Batch, Error, Proof, Shortfall, copy};
 
 /// The state at the target, or as close to it as the backup allows.
 pub(super) struct State<'k> {
     replay: Replay,
     pub(super) start: Start,
-    position: Position,
+    pub(super) compacted_at_start: i64,
+    pub(super) position: Position,
     time_ms: i64,
+    /// The size of the member's database at that time, if it was recorded.
+    member_bytes: Option<u64>,
     /// The last position at which the revision was the recorded one.
     pub(super) agreed: Position,
     /// The recorded point of the last batch, if the replay has another revision.
@@ -41,25 +45,33 @@ pub(super) async fn replay<'k>(
 ) -> Result<State<'k>, Error> {
     let mut guesses = &LEARNER_LIMIT_GUESSES[..];
     loop {
+        if plan.start_for(target).is_none() {
+            plan.list_again().await?;
+        }
         let start = plan.start_for(target).ok_or_else(|| no_start(plan))?;
+        plan.check_overlaps(start.position().index..=plan.bound_of(target)).await?;
+        if plan.start_for(target) != Some(start) {
+            continue;
+        }
         let Some(mut replay) = load(plan, start, work).await? else { continue };
         replay.learner_limit = LearnerLimit::guessing(guesses[0]);
         let mut state = State::new(replay, start, plan.proof(), key)?;
-        let is_reached = state.advance(plan, target).await?;
+        let mut is_reached = state.advance(plan, target).await?;
+        // Upkeep may have replaced the missing objects, and the writer may have added more.
+        if !is_reached && state.disagreement.is_none() && plan.list_again().await? {
+            is_reached = state.advance(plan, target).await?;
+        }
         let limit = &state.replay.learner_limit;
         if limit.is_refuted() || limit.has_guessed() && state.disagreement.is_some() {
             guesses = &guesses[1..];
         } else if is_reached || plan.start_for(target) == Some(start) {
-            if matches!(target, Target::Time(_)) && state.time_ms == 0 {
-                return Err(no_start(plan));
-            }
-            state.judge(plan, target, is_reached);
+            state.judge(plan, is_reached);
             return Ok(state);
         }
     }
 }
 
-fn no_start(plan: &mut Plan<'_>) -> Error {
+pub(super) fn no_start(plan: &mut Plan<'_>) -> Error {
     let first = plan.starts().next();
     plan.take_obstacle().unwrap_or_else(|| match first {
         Some(first) => Error::TooEarly { revision: first.point().revision, time_ms: None },
@@ -69,12 +81,23 @@ fn no_start(plan: &mut Plan<'_>) -> Error {
 
 /// `None` if the copy was discarded.
 async fn load(plan: &mut Plan<'_>, start: Start, work: Work<'_>) -> Result<Option<Replay>, Error> {
-    let path = work.dir.join("db");
+    let path = work.database;
     let Start::Copy(copy) = start else {
-        return Ok(Some(Replay::of(&MemoryBackend::default(), &path, work.keys)?));
+        return Ok(Some(Replay::of(&MemoryBackend::default(), path, work.keys)?));
     };
-    match copy::load(plan.store, plan.keys, plan.name(), &copy, &path, work.keys).await {
-        Ok(replay) => Ok(Some(replay)),
+    if plan.check_copy(&copy).await?.is_none() {
+        return Ok(None);
+    }
+    match copy::load(plan.store, plan.keys, plan.name(), &copy, path, work.keys).await {
+        Ok(replay) => {
+            let index = replay.reader().applied_index();
+            if index == copy.position().index {
+                return Ok(Some(replay));
+            }
+            let name = format!("{}/copies/{}", plan.name(), copy.name);
+            let error = Error::Damaged { name, reason: "it has another state than its name says" };
+            plan.discard_copy(&copy, error).await.map(|()| None)
+        }
         Err(error) => plan.discard_copy(&copy, error).await.map(|()| None),
     }
 }
@@ -88,10 +111,12 @@ impl<'k> State<'k> {
     ) -> Result<Self, Error> {
         let mut state = State {
             deletion: key.and_then(|key| replay.reader().last_deletion(key, 0)),
+            compacted_at_start: replay.reader().compacted_revision(),
             replay,
             start,
             position: start.position(),
             time_ms: start.point().time_ms,
+            member_bytes: None,
             agreed: start.position(),
             disagreement: None,
             proof,
@@ -116,25 +141,27 @@ impl<'k> State<'k> {
         self.replay.reader().census().live_versions
     }
 
-    pub(super) fn finish(self) -> Result<Arc<dyn Backend>, Error> {
-        Ok(self.replay.finish()?)
+    pub(super) fn finish(self) -> Result<Arc<LmdbBackend>, Error> {
+        Ok(self.replay.finish(self.member_bytes)?)
     }
 
     fn is_at(&self, target: Target) -> bool {
         match target {
             Target::Revision(revision) => self.revision() >= revision,
             Target::Entry(position) => self.position.index >= position.index,
-            Target::Newest | Target::Time(_) => false,
+            Target::Newest => false,
         }
     }
 
     /// Returns whether the target was reached.
     async fn advance(&mut self, plan: &mut Plan<'_>, target: Target) -> Result<bool, Error> {
+        let mut cursor = Cursor::default();
         // A disagreement is settled by the next batch, even after the target.
         while (!self.is_at(target) || self.disagreement.is_some())
-            && let Some(batches) = plan.batches_after(self.position).await?
+            && let Some(section) = plan.next_section(&mut cursor, self.position).await?
         {
-            for batch in &batches {
+            self.member_bytes = section.file_bytes;
+            for batch in &section.batches {
                 let recorded = Point { revision: batch.revision, time_ms: batch.time_ms };
                 // Releases up to 0.2.2 gave entries from before a restart the next batch's point.
                 let revision = self.revision();
@@ -142,35 +169,22 @@ impl<'k> State<'k> {
                 if self.disagreement.is_some() {
                     return Ok(false);
                 }
-                if matches!(target, Target::Time(time_ms) if batch.time_ms > time_ms) {
-                    if batch.is_late && !self.is_confirmed(plan, target) {
-                        self.shortfall.get_or_insert(Shortfall::UnknownTimes);
-                    }
-                    return Ok(true);
-                }
                 for entry in &batch.entries {
                     if self.is_at(target) {
                         return Ok(true);
                     }
-                    self.time_ms = self.time_ms.max(batch.time_ms);
+                    self.time_ms = batch.time_ms;
                     self.apply(entry)?;
                 }
                 self.compare_revision(batch);
             }
         }
-        Ok(self.is_at(target) || self.is_confirmed(plan, target))
-    }
-
-    /// Whether no entry after this state is known or possible before the target.
-    fn is_confirmed(&self, plan: &Plan<'_>, target: Target) -> bool {
-        match target {
-            Target::Newest => self.position >= plan.known_end(),
-            Target::Time(time_ms) => time_ms <= plan.confirmed_ms(self.position).max(self.time_ms),
-            Target::Revision(_) | Target::Entry(_) => false,
-        }
+        let is_newest = target == Target::Newest && self.position >= plan.known_end();
+        Ok(self.is_at(target) || is_newest)
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<(), Error> {
+        assert_eq!(entry.index, self.position.index + 1, "each entry is applied once, in order");
         let before = self.revision();
         self.replay.apply(std::slice::from_ref(entry))?;
         self.position = Position { term: entry.term, index: entry.index };
@@ -202,28 +216,16 @@ impl<'k> State<'k> {
         Ok(())
     }
 
-    fn judge(&mut self, plan: &Plan<'_>, target: Target, is_reached: bool) {
+    fn judge(&mut self, plan: &Plan<'_>, is_reached: bool) {
         let (index, found) = (self.position.index, self.revision());
         if let Some(Point { revision: recorded, .. }) = self.disagreement {
             self.shortfall = Some(Shortfall::Diverged { index, recorded, found });
         } else if !is_reached && self.shortfall.is_none() {
-            self.shortfall = Some(match target {
-                _ if self.position < plan.known_end() => Shortfall::Gap { index: index + 1 },
-                Target::Time(_) => Shortfall::EndsAtTime {
-                    time_ms: plan.confirmed_ms(self.position).max(self.time_ms),
-                },
-                Target::Newest | Target::Revision(_) | Target::Entry(_) => {
-                    Shortfall::EndsAtRevision { revision: found }
-                }
+            self.shortfall = Some(if self.position < plan.known_end() {
+                Shortfall::Gap { index: index + 1 }
+            } else {
+                Shortfall::EndsAtRevision { revision: found }
             });
         }
     }
-}
-
-/// Whether an entry changes at most the members, which a restore replaces.
-fn is_about_members(entry: &Entry) -> bool {
-    let request = || decode_request(&entry.data).ok().flatten();
-    entry.data.is_empty()
-        || entry.r#type() != EntryType::EntryNormal
-        || request().is_some_and(|request| request.cluster_member_attr_set.is_some())
 }

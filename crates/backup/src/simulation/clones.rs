@@ -72,7 +72,7 @@ fn files_from_the_backup_of_a_clone_do_not_continue_the_log() {
         for object in from.list("abc").await.unwrap() {
             let name = format!("abc/{}", object.name);
             if to.get(&name).await.unwrap().is_none() {
-                to.put(&name, from.get(&name).await.unwrap().unwrap().into()).await.unwrap();
+                to.put(&name, from.get(&name).await.unwrap().unwrap()).await.unwrap();
             }
         }
         let plan = Location::read(&to, None).await.unwrap().histories.remove(0).plan;
@@ -97,6 +97,8 @@ fn a_rollback_after_the_last_head_is_no_continuation() {
             next.shared.lock().publish();
             (0..3 * LOG_ENTRIES).for_each(|_| next.put());
             next.start(1, &[]).await;
+            // Its first copy adds an entry.
+            tokio::time::sleep(Duration::from_secs(2)).await;
             next.expect_whole(None).await;
             let store = next.store();
             let location = Location::read(&store, None).await.unwrap();

@@ -1,9 +1,12 @@
 //! Writers of a small cluster in simulated time, with a store that refuses, forgets, lies and is replaced.
 //!
+//! The members here have no state machine, so that hours pass quickly. Those of `world` have one.
+//!
 //! `SEEDS` sets how many sequences of faults are tried (6 when not given).
 
 mod clones;
 mod faulty_store;
+mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,17 +17,18 @@ use object_store::memory::InMemory;
 use object_store::{GetOptions, ObjectStore};
 use parking_lot::Mutex;
 use retcd_api::raftpb::Entry;
+use retcd_state_machine::backend::Size;
 use retcd_state_machine::history::HistoryRecord;
 use retcd_testkit::fixture::Numbers;
 use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 
 use self::faulty_store::{Faults, FaultyStore};
-use crate::plan::{Location, Start, Target};
-use crate::writer::{Member, Memory, Retention, Settings, Snapshot, Status, Writer, now_ms};
+use crate::plan::{Cursor, Location, Start, Target};
+use crate::writer::{Member, Memory, Retention, Settings, Snapshot, Status, Writer};
 use crate::{
-    BackupLocation, Catalog, Error, HistoryName, Keys, Logged, Manifest, Position, Proof, Store,
-    Tail, copy, place,
+    BackupLocation, Catalog, Clocks, Error, HistoryName, Keys, Logged, Manifest, Position, Proof,
+    Store, Tail, copy, place,
 };
 
 const CLUSTER_ID: u64 = 0xabc;
@@ -32,6 +36,15 @@ const CLUSTER_ID: u64 = 0xabc;
 const LOG_ENTRIES: usize = 20;
 const HOUR: Duration = Duration::from_secs(3600);
 const MINUTE: Duration = Duration::from_secs(60);
+
+thread_local! {
+    static BEGIN: std::cell::Cell<Option<tokio::time::Instant>> = const { std::cell::Cell::new(None) };
+}
+
+/// The simulated time, by a right clock.
+fn now_ms() -> i64 {
+    1_800_000_000_000 + i64::try_from(BEGIN.get().unwrap().elapsed().as_millis()).unwrap()
+}
 
 /// What the members have in common.
 #[derive(Default)]
@@ -104,7 +117,6 @@ impl Member for FakeMember {
             index: last.index,
             term: last.term,
             revision: i64::try_from(last.index).unwrap(),
-            time_ms: now_ms(),
             file: Box::pin(tokio_stream::iter([Ok(file.into())])),
         })
     }
@@ -112,6 +124,10 @@ impl Member for FakeMember {
     async fn hash(&self) -> Result<Proof, Error> {
         let position = self.shared.lock().tails[&self.id].last();
         Ok(Proof { position, revision: 0, hash: 0 })
+    }
+
+    fn clocks(&self) -> Clocks {
+        Clocks { own_ms: now_ms(), voters_ms: vec![Some(now_ms())] }
     }
 
     fn manifest(&self) -> Manifest {
@@ -126,8 +142,8 @@ impl Member for FakeMember {
         0
     }
 
-    fn database_bytes(&self) -> u64 {
-        1 << 30
+    fn database_size(&self) -> Size {
+        Size { total_bytes: 1 << 30, in_use_bytes: 1 << 30 }
     }
 
     fn memory(&self) -> Memory {
@@ -183,7 +199,7 @@ impl Cluster {
     fn store(&self) -> Store {
         match &self.directory {
             Some(directory) => Store::open(directory.to_str().unwrap(), false).unwrap(),
-            None => Store::over(Arc::new(self.store.clone())),
+            None => self.store.open(),
         }
     }
 
@@ -285,8 +301,9 @@ impl Cluster {
         copy::read_parts(&store, keys, plan.name(), &best, take).await?;
         assert_eq!(file, best.position().index.to_string().repeat(100).into_bytes());
         let mut last = best.position();
-        while let Some(batches) = plan.batches_after(last).await? {
-            for entry in batches.iter().flat_map(|batch| &batch.entries) {
+        let mut cursor = Cursor::default();
+        while let Some(section) = plan.next_section(&mut cursor, last).await? {
+            for entry in section.entries() {
                 assert_eq!(*entry, self.shared.lock().log[usize::try_from(last.index).unwrap()]);
                 last = Position { term: entry.term, index: entry.index };
             }
@@ -322,7 +339,10 @@ impl Cluster {
 fn simulate(test: impl Future<Output = ()>) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(test);
+    runtime.unwrap().block_on(async {
+        BEGIN.set(Some(tokio::time::Instant::now()));
+        test.await;
+    });
 }
 
 #[test]
@@ -554,9 +574,17 @@ fn without_a_key_nothing_is_written_beside_any_encrypted_object() {
         let member = FakeMember { id: 1, shared: cluster.shared.clone() };
         let snapshot = member.snapshot().await.unwrap();
         let (_sender, logged_index) = tokio::sync::watch::channel(snapshot.index);
-        copy::write(&store, None, history, snapshot, &Manifest::default(), &logged_index)
-            .await
-            .unwrap();
+        copy::write(
+            &store,
+            None,
+            history,
+            snapshot,
+            now_ms(),
+            &copy::CopyEnd::default(),
+            &logged_index,
+        )
+        .await
+        .unwrap();
         let unencrypted = cluster.unencrypted().await;
         cluster.start(1, &[]).await;
         cluster.run(MINUTE, Duration::from_secs(1)).await;
@@ -662,6 +690,76 @@ fn a_store_that_never_answers_does_not_keep_a_member_from_stopping() {
         cluster.stop(1).await;
         assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
     });
+}
+
+#[test]
+fn followers_leave_a_slow_copy_to_its_writer() {
+    simulate(async {
+        let mut cluster = Cluster::new();
+        // The log lacks these entries, so the followers lag until there is a copy.
+        (0..3 * LOG_ENTRIES).for_each(|_| cluster.put());
+        cluster.store.has(Faults { part_time: MINUTE, ..Faults::default() });
+        for id in 1..=3 {
+            cluster.start(id, &[]).await;
+        }
+        cluster.put();
+        tokio::time::sleep(MINUTE * 3).await;
+        assert_eq!(cluster.snapshots(), 1);
+        cluster.expect_whole(None).await;
+    });
+}
+
+#[test]
+fn an_idle_cluster_whose_leader_does_not_write_replaces_its_writer() {
+    simulate(async {
+        let mut cluster = Cluster::new();
+        for id in [2, 200] {
+            cluster.start(id, &[]).await;
+        }
+        cluster.run(MINUTE * 2, MINUTE).await;
+        let is_writing =
+            |cluster: &Cluster, id| cluster.running[&id].status.is_writing.load(Ordering::Relaxed);
+        tokio::time::sleep(MINUTE * 5).await;
+        assert!(is_writing(&cluster, 2) && !is_writing(&cluster, 200));
+        cluster.kill(2).await;
+        tokio::time::sleep(MINUTE * 5).await;
+        assert!(is_writing(&cluster, 200));
+    });
+}
+
+#[test]
+fn an_invitation_is_used_once_also_without_the_right_to_delete() {
+    simulate(async {
+        let mut cluster = Cluster::new();
+        cluster.store.has(Faults { deletes_nothing: true, ..Faults::default() });
+        place::invite_to(&cluster.store()).await.unwrap();
+        for key in [1, 2] {
+            cluster.start(1, &[key]).await;
+            cluster.run(MINUTE, Duration::from_secs(1)).await;
+        }
+        assert!(cluster.problem(1).unwrap().contains("another key"));
+    });
+}
+
+#[test]
+fn a_bucket_costs_little() {
+    for (pause, dollars_max) in [(HOUR, 2.6), (Duration::from_millis(200), 19.0)] {
+        simulate(async {
+            let mut cluster = Cluster::new();
+            for id in 1..=3 {
+                cluster.start(id, &[]).await;
+            }
+            cluster.run(MINUTE * 2, MINUTE).await;
+            cluster.store.0.lock().requests.clear();
+            cluster.run(HOUR, pause).await;
+            let requests = cluster.store.0.lock().requests.clone();
+            let count = |kind| f64::from(u32::try_from(requests[kind]).unwrap());
+            // S3's prices for a million requests, and the hours of a month.
+            let dollars = (5.0 * (count("PUT") + count("LIST")) + 0.4 * count("GET")) * 730.0 / 1e6;
+            println!("{requests:?}: {dollars:.2} dollars a month");
+            assert!(dollars < dollars_max, "{requests:?}");
+        });
+    }
 }
 
 #[test]

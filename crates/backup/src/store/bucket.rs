@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::client::{DnsFuture, DnsResolver};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
@@ -20,6 +20,7 @@ use retcd_api::resolver;
 use url::Url;
 
 use super::cause::cause;
+use super::checksum::WithMd5;
 use super::profile::Profile;
 
 /// How long a request is repeated that fails for a moment. A member that writes a backup tries again later anyway.
@@ -79,7 +80,12 @@ pub(super) fn open(
             google(url, environment).build().map(|store| Arc::new(store) as _)
         }
         ObjectStoreScheme::MicrosoftAzure => {
-            azure(url, environment)?.build().map(|store| Arc::new(store) as _)
+            let builder = azure(url, environment)?;
+            builder.clone().build().and_then(|unchecked| {
+                let azure_credentials = Some(unchecked.credentials().clone());
+                Ok(Arc::new(builder.with_http_connector(WithMd5 { azure_credentials }).build()?)
+                    as _)
+            })
         }
         _ => return Ok(None),
     };
@@ -118,6 +124,12 @@ fn s3(url: &Url, environment: &Environment) -> Result<AmazonS3Builder, String> {
         options = certificates.into_iter().fold(options, ClientOptions::with_root_certificate);
     }
     let mut builder = AmazonS3Builder::new().with_url(url.as_str()).with_client_options(options);
+    // A bucket with Object Lock refuses uploads without a checksum. The variable is that of AWS's
+    // own tools, for compatible stores that refuse the header.
+    let calculation = environment.first(&["AWS_REQUEST_CHECKSUM_CALCULATION"]);
+    if !calculation.is_some_and(|it| it.eq_ignore_ascii_case("when_required")) {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     let settings = profile.settings().chain(environment.settings("AWS_"));
     for (key, value) in settings {
         builder = builder.with_config(key, value);
@@ -141,7 +153,7 @@ fn google(url: &Url, environment: &Environment) -> GoogleCloudStorageBuilder {
     for (key, value) in environment.settings::<GoogleConfigKey>("GOOGLE_") {
         builder = builder.with_config(key, value);
     }
-    builder.with_retry(retry())
+    builder.with_http_connector(WithMd5::default()).with_retry(retry())
 }
 
 fn azure(url: &Url, environment: &Environment) -> Result<MicrosoftAzureBuilder, String> {

@@ -37,6 +37,33 @@ pub(crate) fn cause(error: &object_store::Error) -> String {
     }
 }
 
+/// Whether the store has answered that it does not allow a request. A repetition would not help.
+pub(crate) fn is_refusal(error: &object_store::Error) -> bool {
+    use object_store::Error::{AlreadyExists, PermissionDenied, Precondition, Unauthenticated};
+    let status = cause(error).split(' ').next().and_then(|word| word.parse::<u16>().ok());
+    matches!(
+        error,
+        AlreadyExists { .. }
+            | PermissionDenied { .. }
+            | Precondition { .. }
+            | Unauthenticated { .. }
+    ) || status.is_some_and(|status| (400..500).contains(&status) && ![408, 429].contains(&status))
+}
+
+/// Whether the store has refused the credentials, and not what they were used for.
+pub(crate) fn is_about_credentials(error: &object_store::Error) -> bool {
+    const CODES: [&str; 5] =
+        ["Token", "InvalidAccessKeyId", "SignatureDoesNotMatch", "Authentication", "Unauthorized"];
+    let cause = cause(error);
+    is_refusal(error) && CODES.iter().any(|code| cause.contains(code))
+}
+
+/// Whether an object is in an archive tier of S3 or Azure. Google's archive class stays readable.
+pub(crate) fn is_archived(error: &object_store::Error) -> bool {
+    let cause = cause(error);
+    ["InvalidObjectState", "BlobArchived"].iter().any(|code| cause.contains(code))
+}
+
 /// The scheme, host and port of the request that an error is about.
 fn origin(text: &str) -> Option<String> {
     let (_, request) = text.rsplit_once("Error performing ")?;

@@ -68,7 +68,7 @@ async fn a_backup_of_an_earlier_version_is_continued_where_it_is() {
         // Plain names were always used as they are.
         let earlier_store = Store::open_bucket("s3://bucket", &with(&server, &[])).unwrap();
         let path = Path::parse(format!("{earlier}/{OBJECT}").trim_start_matches('/')).unwrap();
-        earlier_store.objects.put(&path, vec![1].into()).await.unwrap();
+        earlier_store.connection.objects().put(&path, vec![1].into()).await.unwrap();
         let store = open(location, &server);
         assert_eq!(store.top().await.unwrap(), ["abc"], "{location}");
         assert_eq!(store.get(OBJECT).await.unwrap().unwrap(), [1][..], "{location}");
@@ -279,7 +279,41 @@ async fn azure_and_google_take_endpoints_without_tls() {
         let store = Store::open_bucket(location, &environment(&variables)).unwrap();
         store.put(OBJECT, vec![1]).await.unwrap();
         assert!(server.requests().len() > before, "{location}");
+        let headers = server.last_headers();
+        assert!(headers.contains("content-md5: vavack0bpymqiq0mkchfqq==\n"), "{headers}");
+        assert_eq!(headers.matches("authorization:").count(), 1, "{headers}");
     }
+}
+
+#[tokio::test]
+async fn uploads_to_s3_have_a_checksum_unless_the_variable_of_aws_forbids_it() {
+    let server = BucketServer::start();
+    for (calculation, has_checksum) in [("", true), ("WHEN_REQUIRED", false)] {
+        let variables = with(&server, &[("AWS_REQUEST_CHECKSUM_CALCULATION", calculation)]);
+        let store = Store::open_bucket("s3://bucket/etcd", &variables).unwrap();
+        store.put(OBJECT, vec![1]).await.unwrap();
+        assert_eq!(server.last_headers().contains("x-amz-checksum-sha256:"), has_checksum);
+    }
+}
+
+#[tokio::test]
+async fn a_profile_is_read_again_after_a_refusal() {
+    let (dir, server) = (TempDir::new().unwrap(), BucketServer::start());
+    let file = dir.path().join("credentials").to_str().unwrap().to_owned();
+    let issue = |key: &str| {
+        let text = format!("[ops]\naws_access_key_id = {key}\naws_secret_access_key = s\n");
+        std::fs::write(&file, text).unwrap();
+    };
+    issue("first");
+    let url = server.url();
+    let files = [("AWS_SHARED_CREDENTIALS_FILE", &file[..]), ("AWS_CONFIG_FILE", "/dev/null")];
+    let variables = [("AWS_PROFILE", "ops"), ("AWS_ENDPOINT_URL", &url), files[0], files[1]];
+    let store = Store::open_bucket("s3://bucket/etcd", &environment(&variables)).unwrap();
+    store.put(OBJECT, vec![1]).await.unwrap();
+    issue("second");
+    server.set_faults(BucketFaults { expired_key: Some("first"), ..BucketFaults::default() });
+    store.put(OBJECT, vec![2]).await.unwrap();
+    assert!(server.last_headers().contains("credential=second/"));
 }
 
 #[tokio::test]

@@ -9,12 +9,16 @@ use tokio::time::Instant;
 
 use super::{Member, Memory, Writer};
 use crate::Error;
-use crate::copy;
+use crate::clock::ConfirmedTime;
+use crate::copy::{self, CopyEnd, CopyTimes};
 use crate::names::{CopyName, HistoryName};
 use crate::place::{self, Sight};
 
 /// How long the cluster may take to remember something.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a copy waits for a time that confirms it.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A copy that is being written.
 pub(super) struct Copying {
@@ -49,19 +53,23 @@ impl<M: Member> Writer<M> {
         }
         self.needs_copy = false;
         let (store, member, tail) = (store.clone(), self.member.clone(), self.tail.clone());
-        let keys = self.settings.keys.clone();
+        let (keys, clock) = (self.settings.keys.clone(), self.clock.clone());
         let (logged_index, logged) = watch::channel(stored.index);
         let head = self.heads.first_attempt();
         let task = tokio::spawn(async move {
-            copy::probe(&store, keys.as_deref(), history).await?;
+            copy::probe(&store, keys.as_deref(), history, clock.now_ms()).await?;
             head.await;
             let mut snapshot = member.snapshot().await?;
             // The member may have gone on meanwhile. If these entries are stored already, that does not matter.
             if let Some(revision) = tail.revision_at(snapshot.index) {
                 snapshot.revision = revision;
             }
-            copy::write(&store, keys.as_deref(), history, snapshot, &member.manifest(), &logged)
-                .await
+            let confirmed = tokio::time::timeout(CONFIRMATION_TIMEOUT, clock.confirm()).await;
+            let confirmed = confirmed.ok().flatten();
+            let time_ms = confirmed.map_or_else(|| clock.now_ms(), ConfirmedTime::end_ms);
+            let times = CopyTimes { confirmed, latest_ms: clock.latest_ms() };
+            let end = CopyEnd { manifest: Some(member.manifest()), times: Some(times) };
+            copy::write(&store, keys.as_deref(), history, snapshot, time_ms, &end, &logged).await
         });
         self.copying = Some(Copying { history, logged_index, task });
     }

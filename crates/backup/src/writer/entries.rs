@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use prost::Message;
 
-use super::{Member, Settings, Writer};
-use crate::log::LogContent;
-use crate::names::{LogName, Position};
+use super::{CONFIRMATION_TIMEOUT, Member, Settings, Writer};
+use crate::log::{Check, LogContent, LogReader};
+use crate::names::LogName;
 use crate::section::{self, SectionType};
 use crate::tail::{Next, last_of};
 use crate::{Batch, Error};
@@ -17,6 +17,9 @@ const LOG_BYTES: usize = 4 << 20;
 impl<M: Member> Writer<M> {
     /// Stores all entries that are new now. What is applied meanwhile waits for the next time, when there is more of it.
     pub(super) async fn store_log(&mut self) -> Result<(), Error> {
+        if self.stored.is_some_and(|stored| stored.index < self.tail.last().index) {
+            let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, self.clock.confirm()).await;
+        }
         let newest = self.tail.last();
         while let Some((history, before)) = self.history.zip(self.stored) {
             let Some(store) = &self.store else { break };
@@ -37,10 +40,20 @@ impl<M: Member> Writer<M> {
                 }
             };
             let Some(last) = batches.last().map(last_of) else { break };
-            let sealed = self.seal(before, batches)?;
+            let sealed = self.seal(LogName { before, last }, batches)?;
             let bytes = sealed.len() as u64;
             let name = LogName { before, last };
-            store.put(&format!("{history}/log/{name}"), sealed).await?;
+            if let Err(error) = store.put(&name.path(history), sealed).await {
+                // A write-once store may have it from another member, or from an earlier attempt.
+                let (keys, record) =
+                    (self.settings.keys.as_deref(), self.member.manifest().history);
+                let reader = LogReader { store, keys, history, record: Some(&record) };
+                if !error.is_refusal()
+                    || !matches!(reader.read(&name, Check::All).await, Ok(Some(_)))
+                {
+                    return Err(error);
+                }
+            }
             if let Some(sight) = self.sight {
                 self.note_seen(sight);
             }
@@ -56,7 +69,13 @@ impl<M: Member> Writer<M> {
         Ok(())
     }
 
-    fn seal(&self, before: Position, batches: Vec<Batch>) -> Result<Vec<u8>, Error> {
+    fn seal(&self, name: LogName, batches: Vec<Batch>) -> Result<Vec<u8>, Error> {
+        let LogName { before, last } = name;
+        assert_eq!(
+            batches[0].entries[0].index,
+            before.index + 1,
+            "the name is that of the entries"
+        );
         let Settings { cluster_id, keys, .. } = &self.settings;
         let head = section::Head {
             kind: SectionType::Log,
@@ -66,7 +85,11 @@ impl<M: Member> Writer<M> {
         };
         let history = self.member.manifest().history.abridged().to_json();
         let key_count = Some(self.member.key_count());
-        let content = LogContent { batches, history, key_count }.encode_to_vec();
+        let times = self.tail.confirmed(before.index, last.index);
+        let file_bytes = Some(self.member.database_size().total_bytes);
+        let content =
+            LogContent { batches, history, key_count, times, confirms_times: true, file_bytes };
+        let content = content.encode_to_vec();
         let mut sealed = Vec::new();
         section::seal(head, &content, keys.as_deref(), &mut sealed)?;
         Ok(sealed)

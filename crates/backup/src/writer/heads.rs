@@ -4,15 +4,16 @@
 
 use std::time::Duration;
 
+use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::history::Mark;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Member, PAUSE, UPKEEP_PAUSES, Writer, now_ms};
-use crate::head::{HEAD_INTERVAL, Head, Slot};
+use super::{CONFIRMATION_TIMEOUT, Member, UPKEEP_PAUSES, Writer};
+use crate::head::{self, Head, Slot};
 use crate::lineage;
+use crate::pace::NUMBERED_HEAD_INTERVAL;
 use crate::place::Sight;
 use crate::{Error, Proof};
 
@@ -31,9 +32,16 @@ pub(super) struct Heads {
     /// Cancelled when the first attempt to write a head has ended.
     first_attempt: CancellationToken,
     proof: Option<Proof>,
+    /// The name of the last head, if the store has refused to overwrite `latest`.
+    number: Option<String>,
+    has_written: bool,
 }
 
 impl Heads {
+    pub(super) fn are_numbered(&self) -> bool {
+        self.number.is_some()
+    }
+
     /// Copies wait for this, so that a copy without a head shows that the head was lost.
     pub(super) fn first_attempt(&self) -> impl Future<Output = ()> + use<> {
         self.first_attempt.clone().cancelled_owned()
@@ -47,7 +55,7 @@ impl Heads {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Directory {
-    Own,
+    Own { number: Option<String> },
     Shared,
 }
 
@@ -55,16 +63,18 @@ impl<M: Member> Writer<M> {
     pub(super) async fn write_head_if_due(&mut self) {
         self.hash_if_due().await;
         let mark = self.member.manifest().history.last_mark();
-        let is_due = |(at, known): (Instant, _)| at.elapsed() >= HEAD_INTERVAL || known != mark;
+        let interval =
+            if self.heads.are_numbered() { NUMBERED_HEAD_INTERVAL } else { self.pace.head };
+        let is_due = |(at, known): (Instant, _)| at.elapsed() >= interval || known != mark;
         if self.heads.writing.is_none() && self.heads.written.is_none_or(is_due) {
             self.heads.written = Some((Instant::now(), mark));
-            self.heads.writing = self.spawn_head(HEAD_INTERVAL);
+            self.heads.writing = self.spawn_head(self.pace.head);
         }
     }
 
     pub(super) async fn write_last_head(&mut self) {
         if let Some(writing) = self.heads.writing.take() {
-            let _ = tokio::time::timeout(PAUSE, writing).await;
+            let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, writing).await;
         }
         // A member that stops has no connections left.
         if let Some(writing) = self.spawn_head(Duration::ZERO) {
@@ -80,10 +90,13 @@ impl<M: Member> Writer<M> {
                     "another cluster with the same ID writes to this backup, as after a disk was \
                      cloned; continuing in a new directory"
                 );
-                self.tidying.take().iter().for_each(JoinHandle::abort);
+                self.tidying = None;
                 self.find_again();
             }
-            Ok(Ok(_) | Err(Error::Behind)) | Err(_) => {}
+            Ok(Ok(Directory::Own { number })) => {
+                (self.heads.number, self.heads.has_written) = (number, true);
+            }
+            Ok(Ok(Directory::Shared) | Err(Error::Behind)) | Err(_) => {}
             Ok(Err(error)) => {
                 // A store may refuse to replace objects. The backup stays restorable.
                 if Instant::now() >= self.next_head_report {
@@ -103,8 +116,9 @@ impl<M: Member> Writer<M> {
                 Err(error) => tracing::error!(%error, "the hash of the database was aborted"),
             }
         }
-        let interval = Duration::from_secs(self.member.database_bytes() / HASHED_BYTES_PER_SEC);
-        let interval = if heads.proof.is_some() { interval.max(HEAD_INTERVAL) } else { interval };
+        let interval =
+            Duration::from_secs(self.member.database_size().in_use_bytes / HASHED_BYTES_PER_SEC);
+        let interval = if heads.proof.is_some() { interval.max(self.pace.head) } else { interval };
         let is_due = heads.hashed.get_or_insert_with(Instant::now).elapsed() >= interval;
         let has_changed = heads.proof.is_none_or(|proof| proof.position < self.tail.last());
         if heads.hashing.is_none() && has_changed && (is_due || heads.needs_hash) {
@@ -121,6 +135,10 @@ impl<M: Member> Writer<M> {
         let (member, keys) = (self.member.clone(), self.settings.keys.clone());
         let (copy, proof) = (self.newest_copy, self.heads.proof.filter(|it| it.position <= last));
         let is_mounted = self.sight.is_some_and(Sight::is_mounted);
+        let (clock, tail, number) =
+            (self.clock.clone(), self.tail.clone(), self.heads.number.clone());
+        let is_first = !self.heads.has_written;
+        let is_copying = self.copying.is_some() && self.copy_error.is_none();
         let attempt = self.heads.first_attempt.clone().drop_guard();
         Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let _attempt = attempt;
@@ -128,7 +146,17 @@ impl<M: Member> Writer<M> {
             if Head::read_if_usable(&store, keys, history, Slot::Rival).await?.is_some() {
                 return Ok(Directory::Shared);
             }
-            let head = Head::read_if_usable(&store, keys, history, Slot::Latest).await?;
+            let mut number = number;
+            if is_first || number.is_some() {
+                let own = number.as_deref().unwrap_or_default();
+                number = head::numbers(&store, history, own).await?.pop().or(number);
+            }
+            let slot = number.as_deref().map_or(Slot::Latest, Slot::Numbered);
+            let mut head = Head::read_if_usable(&store, keys, history, slot).await?;
+            if is_first && number.is_some() {
+                // The store may have accepted `latest` again since.
+                head = Head::read_newest_usable(&store, keys, history).await?;
+            }
             let mut head = head.unwrap_or_default();
             let is_foreign = tokio::time::timeout(timeout, lineage::is_foreign(&head, &*member));
             if is_foreign.await.map_err(|_| Error::Behind)?? {
@@ -138,16 +166,26 @@ impl<M: Member> Writer<M> {
                 rival.write(&store, keys, history, Slot::Rival).await?;
                 return Ok(Directory::Shared);
             }
-            let time_ms = now_ms();
-            if tokio::time::timeout(timeout, member.catch_up()).await == Ok(true) {
+            clock.raise_latest(head.latest_ms);
+            let time_ms = clock.now_ms();
+            let catch_up = async { clock.confirm().await.is_some() || member.catch_up().await };
+            if tokio::time::timeout(timeout, catch_up).await == Ok(true) {
                 (head.manifest, head.time_ms) = (member.manifest(), time_ms);
             } else if head.time_ms == 0 || head.last >= last {
                 return Err(Error::Behind);
             }
             (head.last, head.copy) = (head.last.max(last), copy);
             head.proof = proof.or(head.proof);
-            head.write(&store, keys, history, Slot::Latest).await?;
-            Ok(Directory::Own)
+            (head.latest_ms, head.is_copying) = (clock.latest_ms(), is_copying);
+            head.confirmed = Some(tail.confirmed(head.last.index, head.last.index));
+            match head.write(&store, keys, history, Slot::Latest).await {
+                Err(error) if error.is_refusal() && !is_on(Mutant::OverwriteHead) => {
+                    let number = head.number();
+                    head.write(&store, keys, history, Slot::Numbered(&number)).await?;
+                    Ok(Directory::Own { number: Some(number) })
+                }
+                written => written.map(|()| Directory::Own { number: None }),
+            }
         })))
     }
 }

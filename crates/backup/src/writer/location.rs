@@ -73,12 +73,7 @@ impl<M: Member> Writer<M> {
         self.resumes |= self.stored.is_some();
         self.give_up_copying();
         self.heads = Heads::default();
-        if let Some(tidying) = self.tidying.take() {
-            tidying.abort();
-        }
-        if let Some(inspecting) = self.inspecting.take() {
-            inspecting.abort();
-        }
+        (self.tidying, self.inspecting) = (None, None);
         (self.sight, self.store, self.stored, self.history) = (None, None, None, None);
     }
 }

@@ -3,11 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{INSPECTION_INTERVAL, LOSS_PAUSES, Member, Writer};
 use crate::Error;
 use crate::inspection::{Finding, Inspection, inspect};
-use crate::upkeep::{self, Policy};
+use crate::upkeep::{Garbage, Policy, Upkeep};
 
 impl<M: Member> Writer<M> {
     /// Compares what should be in the store with what is there.
@@ -28,9 +29,11 @@ impl<M: Member> Writer<M> {
         let (store, believed) = (store.clone(), self.tail.stored());
         let (keys, member, copy) =
             (self.settings.keys.clone(), self.member.clone(), self.newest_copy);
-        self.inspecting = Some(tokio::spawn(async move {
-            inspect(&store, keys.as_deref(), &*member, history, believed, copy).await
-        }));
+        // Only upkeep needs all names. Where it cannot remove objects, there are more every day.
+        let after = if Instant::now() < self.next_tidying { self.needed_after } else { 0 };
+        self.inspecting = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            inspect(&store, keys.as_deref(), &*member, history, believed, copy, after).await
+        })));
     }
 
     async fn note_inspection(&mut self, found: Inspection) {
@@ -44,6 +47,10 @@ impl<M: Member> Writer<M> {
                 }
                 if !found.catalog.copies.is_empty() {
                     self.remember_copy(self.member.memory()).await;
+                }
+                let route = found.catalog.newest_copy().map(|copy| found.catalog.route(copy));
+                if let Some(first) = route.unwrap_or_default().first() {
+                    self.needed_after = first.before.index;
                 }
                 self.start_tidying(found);
             }
@@ -75,27 +82,47 @@ impl<M: Member> Writer<M> {
     }
 
     fn start_tidying(&mut self, found: Inspection) {
-        let leftovers = self.leftovers.note(&found.catalog.incomplete, Instant::now());
+        let Inspection { earlier, catalog, listed_after, .. } = found;
+        let unfinished = [&catalog.incomplete[..], &catalog.probes].concat();
+        let leftovers = self.leftovers.note(&unfinished, Instant::now());
         let Some(store) = self.store.clone() else { return };
-        if self.tidying.is_some() || Instant::now() < self.next_tidying {
+        if self.tidying.is_some() || Instant::now() < self.next_tidying || listed_after > 0 {
             return;
         }
-        let Inspection { earlier, catalog, .. } = found;
         let policy = Policy {
             retention: self.settings.retention,
             copy_interval: self.settings.copy_interval,
             watched: self.history_since.elapsed(),
+            now_ms: self.clock.now_ms(),
         };
-        let keys = self.settings.keys.clone();
-        self.tidying = Some(tokio::spawn(async move {
-            upkeep::tidy(&store, keys.as_deref(), catalog, &earlier, &leftovers, policy).await
-        }));
+        let has_numbered_heads = self.heads.are_numbered();
+        let is_failing = self.failures.is_failing() || self.copy_error.is_some();
+        let garbage = Garbage { earlier, leftovers, has_numbered_heads, is_failing };
+        let (keys, record) = (self.settings.keys.clone(), self.member.manifest().history);
+        let mut findings = std::mem::take(&mut self.findings);
+        self.tidying = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let (store, keys, record) = (&store, keys.as_deref(), Some(&record));
+            let upkeep = Upkeep { store, keys, record, catalog, policy, findings: &mut findings };
+            let result = upkeep.run(garbage).await;
+            (findings, result)
+        })));
     }
 
     pub(super) async fn tidy_if_due(&mut self) {
         let Some(tidying) = self.tidying.take_if(|tidying| tidying.is_finished()) else { return };
-        match tidying.await {
-            Ok(Err(error)) => {
+        let result;
+        (self.findings, result) = match tidying.await {
+            Ok(ended) => ended,
+            Err(error) => return tracing::error!(%error, "backup maintenance was aborted"),
+        };
+        if let Some(error) = self.findings.damage.take() {
+            self.note_failure(&error);
+            (self.has_lost, self.needs_copy) = (true, true);
+        }
+        // There may be free space now.
+        self.upload_pause_end = Instant::now();
+        match result {
+            Err(error) => {
                 // The credentials may allow to write, and not to delete. That is no failure of the backup.
                 let pause = self.upkeep_failures.failed();
                 self.next_tidying = Instant::now() + pause;
@@ -105,8 +132,7 @@ impl<M: Member> Writer<M> {
                     "cannot prune the backup; expired data is kept for now"
                 );
             }
-            Ok(Ok(())) => self.upkeep_failures.succeeded(),
-            Err(error) => tracing::error!(%error, "backup maintenance was aborted"),
+            Ok(()) => self.upkeep_failures.succeeded(),
         }
     }
 }

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use retcd_state_machine::backend::Size;
 
 use super::{Retention, Snapshot};
 use crate::tail::Logged;
-use crate::{Error, Keys, Manifest, Proof};
+use crate::{Clocks, Error, Keys, Manifest, Proof};
 
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -50,11 +51,13 @@ pub trait Member: Send + Sync + 'static {
     /// Hashes the database.
     fn hash(&self) -> impl Future<Output = Result<Proof, Error>> + Send;
 
+    fn clocks(&self) -> Clocks;
+
     fn manifest(&self) -> Manifest;
 
     fn key_count(&self) -> u64;
 
-    fn database_bytes(&self) -> u64;
+    fn database_size(&self) -> Size;
 
     /// As of what this member has applied.
     fn memory(&self) -> Memory;

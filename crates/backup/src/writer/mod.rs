@@ -21,30 +21,31 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tokio::task::JoinHandle;
+use retcd_mutants::{Mutant, is_on};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::copies::Copying;
 use self::heads::Heads;
 use self::neighbours::Neighbours;
+use crate::clock::Clock;
 use crate::inspection::Inspection;
 use crate::names::{HistoryName, Position};
+use crate::pace::Pace;
 use crate::place::{BackupLocation, Sight};
 use crate::retry::Retry;
 use crate::tail::Tail;
-use crate::upkeep::Leftovers;
+use crate::upkeep::{Findings, Leftovers};
 use crate::{Error, Store};
 
 pub use self::member::{Member, Memory, Settings, Status};
 pub use crate::copy::Snapshot;
 pub use crate::upkeep::Retention;
 
-/// Between two objects of the log. What is lost with all members at once is this, and the time that the store takes.
-const PAUSE: Duration = Duration::from_millis(400);
+/// How long an upload waits for a time that confirms its entries.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
 /// After a failure, and after many.
 const FAILURE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
-/// How often a member that does not write looks how far the backup is.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the writer compares what it has written with what the store has.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
 /// After a copy that has failed, and after many.
@@ -70,6 +71,8 @@ pub struct Writer<M> {
     tail: Arc<Tail>,
     status: Arc<Status>,
     settings: Settings,
+    clock: Arc<Clock<M>>,
+    pace: Pace,
     /// What was at the place when it was last judged.
     sight: Option<Sight>,
     /// Open while the place is the one that it was. `None` if a directory has to be made.
@@ -104,14 +107,22 @@ pub struct Writer<M> {
     /// but not before this.
     copy_pause_end: Instant,
     copy_error: Option<(Instant, String)>,
-    inspecting: Option<JoinHandle<Result<Inspection, Error>>>,
+    /// After a failed upload.
+    upload_pause_end: Instant,
+    inspecting: Option<AbortOnDropHandle<Result<Inspection, Error>>>,
     next_inspection: Instant,
-    tidying: Option<JoinHandle<Result<(), Error>>>,
+    /// The newest copy needs only the objects of the log that begin after this entry.
+    needed_after: u64,
+    tidying: Option<AbortOnDropHandle<(Findings, Result<(), Error>)>>,
+    findings: Findings,
     next_tidying: Instant,
     leftovers: Leftovers,
     next_look: Instant,
     /// When the newest object was written that others have brought, by the store's clock, and when this member saw it first.
     last_change: (Option<i64>, Instant),
+    /// The time in the other writer's head when this member last read it.
+    last_head_ms: Option<i64>,
+    next_head_check: Instant,
     next_report: Instant,
     next_head_report: Instant,
     begin: Instant,
@@ -134,6 +145,8 @@ impl<M: Member> Writer<M> {
         let retry =
             |[shortest, longest]: [Duration; 2]| Retry::new(shortest, longest, settings.member_id);
         Writer {
+            clock: Arc::new(Clock::new(member.clone(), tail.clone())),
+            pace: place.pace(),
             place,
             member,
             tail,
@@ -158,13 +171,18 @@ impl<M: Member> Writer<M> {
             next_copy: now,
             copy_pause_end: now,
             copy_error: None,
+            upload_pause_end: now,
             inspecting: None,
+            needed_after: 0,
+            findings: Findings::default(),
             next_inspection: now + INSPECTION_INTERVAL,
             tidying: None,
             next_tidying: now,
             leftovers: Leftovers::default(),
             next_look: now,
             last_change: (None, now),
+            last_head_ms: None,
+            next_head_check: now + INSPECTION_INTERVAL,
             next_report: now,
             next_head_report: now,
             begin: now,
@@ -181,7 +199,9 @@ impl<M: Member> Writer<M> {
     pub async fn run(mut self, stop: impl Future<Output = ()>) {
         let mut stop = pin!(stop);
         let mut is_stopping = false;
+        let _clock = AbortOnDropHandle::new(tokio::spawn(self.clock.clone().run()));
         while !is_stopping {
+            let mut next_turn = Instant::now() + self.pace.upload;
             let result = {
                 let mut turn = pin!(self.turn());
                 tokio::select! {
@@ -194,7 +214,7 @@ impl<M: Member> Writer<M> {
                     }
                 }
             };
-            let pause = match result {
+            match result {
                 Ok(()) => {
                     if self.failures.is_failing() {
                         // The store may have come back without what it had.
@@ -202,15 +222,17 @@ impl<M: Member> Writer<M> {
                     }
                     self.failures.succeeded();
                     *self.status.last_error.lock() = None;
-                    PAUSE
                 }
-                Err(Error::Behind) => PAUSE,
-                Err(error) => self.pause_after(&error),
-            };
+                Err(Error::Behind) => {}
+                Err(error) => next_turn = Instant::now() + self.pause_after(&error),
+            }
+            if self.upload_pause_end > Instant::now() {
+                next_turn = next_turn.min(self.upload_pause_end);
+            }
             self.status.is_writing.store(self.stored.is_some(), Ordering::Relaxed);
             *self.status.problem.lock() = self.problem();
             if !is_stopping {
-                is_stopping = tokio::time::timeout(pause, &mut stop).await.is_ok();
+                is_stopping = tokio::time::timeout_at(next_turn, &mut stop).await.is_ok();
             }
         }
         // What does not arrive is in the log, and the next writer goes on there.
@@ -234,10 +256,10 @@ impl<M: Member> Writer<M> {
         if self.sight != Some(sight) || self.refusal.is_some() && !is_refused {
             self.enter(sight).await?;
         }
-        let looks = now >= self.next_look;
+        let looks = now >= self.next_look && self.has_reason_to_look();
         if is_refused {
             if looks {
-                self.next_look = now + LOOK_INTERVAL;
+                self.next_look = now + self.pace.look;
                 match self.history {
                     Some(_) => self.look().await?,
                     None => self.read_newest().await?,
@@ -256,18 +278,28 @@ impl<M: Member> Writer<M> {
         if self.stored.is_none() && (self.resumes || self.member.is_leader()) {
             self.take_over().await?;
         } else if !self.member.is_leader() && (looks || self.refusal.is_some()) {
-            self.next_look = now + LOOK_INTERVAL;
+            self.next_look = now + self.pace.look;
             self.look().await?;
             self.take_over_if_late().await?;
+        } else if self.stored.is_none() && now >= self.next_look {
+            self.remember_mount().await;
+            self.take_over_if_abandoned().await?;
         }
         self.refusal = None;
+        // A full store accepts uploads again only after upkeep.
+        let waits = is_on(Mutant::UpkeepWaitsForUpload) && self.failures.is_failing();
+        if self.stored.is_some() && !waits {
+            self.tidy_if_due().await;
+            self.inspect_if_due().await;
+        }
         if self.stored.is_some() {
+            if Instant::now() < self.upload_pause_end {
+                return Err(Error::Behind);
+            }
             self.store_log().await?;
             self.copy_if_due().await;
             self.write_head_if_due().await;
             self.watch_neighbours().await;
-            self.inspect_if_due().await;
-            self.tidy_if_due().await;
         }
         Ok(())
     }
@@ -275,6 +307,11 @@ impl<M: Member> Writer<M> {
 
 /// Milliseconds since 1970.
 pub fn now_ms() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
+    epoch_ms(SystemTime::now())
+}
+
+/// Converts a time to milliseconds since 1970.
+pub fn epoch_ms(time: SystemTime) -> i64 {
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

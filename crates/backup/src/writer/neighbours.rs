@@ -17,7 +17,7 @@ use crate::head::{Head, Slot};
 use crate::names::HistoryName;
 
 /// The second scan comes early, but after a running writer has replaced its head.
-const FIRST_INTERVAL: Duration = Duration::from_secs(12);
+const FIRST_INTERVAL: Duration = Duration::from_secs(13);
 
 type Scan = Result<Vec<(HistoryName, Head)>, Error>;
 

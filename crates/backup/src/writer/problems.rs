@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{LOOK_INTERVAL, Member, PAUSE, Refusal, Writer};
+use super::{Member, Refusal, Writer};
 use crate::Error;
 
 /// How often a member without the key looks whether it still needs one.
@@ -22,15 +22,23 @@ impl<M: Member> Writer<M> {
         let reason = error.to_string();
         let now = Instant::now();
         match error {
-            Error::Encrypted | Error::OtherKey { .. } => {
+            Error::Encrypted | Error::OtherKey { .. } | Error::MayBeEncrypted(_) => {
                 self.give_up_copying();
                 self.stored = None;
                 self.refusal = Some(Refusal { reason, until: now + KEY_INTERVAL });
-                PAUSE
+                self.pace.upload
             }
             Error::NotMounted { .. } | Error::Gone { .. } => {
                 self.refusal = Some(Refusal { reason, until: now });
-                LOOK_INTERVAL
+                self.pace.look
+            }
+            _ if self.stored.is_some() => {
+                if !self.failures.is_failing() {
+                    // The store may be full.
+                    (self.next_inspection, self.next_tidying) = (now, now);
+                }
+                self.upload_pause_end = now + self.failures.failed();
+                self.pace.upload
             }
             _ => self.failures.failed(),
         }
@@ -56,7 +64,7 @@ impl<M: Member> Writer<M> {
         if self.stored.is_none() {
             None
         } else if self.has_lost {
-            let reason = "what was stored is gone, and a new copy of the database is not there yet";
+            let reason = "what was stored is gone or damaged, and a new copy of the database is not there yet";
             Some(match &self.copy_error {
                 Some((_, error)) => format!("{reason}: {error}"),
                 None => reason.to_owned(),

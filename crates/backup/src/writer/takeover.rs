@@ -8,12 +8,14 @@ use tokio::time::Instant;
 
 use super::heads::Heads;
 use super::neighbours::Neighbours;
-use super::{Member, Writer, now_ms};
+use super::{INSPECTION_INTERVAL, Member, Writer};
 use crate::catalog::{Catalog, LogObject};
+use crate::head::{Head, Slot};
 use crate::lineage::{self, Found};
 use crate::names::{HistoryName, LogName, Position};
 use crate::tail::Next;
-use crate::{Copy, Error};
+use crate::upkeep::Findings;
+use crate::{Copy, Error, encryption};
 
 /// How far the backup is behind when another member than the leader takes over. Each adds up to as much, so that they do not start
 /// together.
@@ -22,6 +24,12 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const ROLL_CALL: Duration = Duration::from_secs(10);
 
 impl<M: Member> Writer<M> {
+    /// Whether this member has entries that another one may have stored by now.
+    pub(super) fn has_reason_to_look(&self) -> bool {
+        let grace = if self.stored.is_some() { Duration::ZERO } else { self.pace.upload * 2 };
+        self.history.is_none() || self.tail.lag() > grace
+    }
+
     /// Looks how far others have come.
     pub(super) async fn look(&mut self) -> Result<(), Error> {
         let Some(history) = self.history else { return self.find().await.map(drop) };
@@ -48,11 +56,16 @@ impl<M: Member> Writer<M> {
                 self.read_newest().await?;
             }
         }
+        self.remember_mount().await;
+        Ok(())
+    }
+
+    /// Lets the cluster remember whether this member has the backup on a file system of its own.
+    pub(super) async fn remember_mount(&self) {
         let memory = self.member.memory();
-        if memory.has_copy && self.refusal.is_none() {
+        if memory.has_copy && self.history.is_some() && self.refusal.is_none() {
             self.remember_copy(memory).await;
         }
-        Ok(())
     }
 
     /// Reads the names of the newest history, and how far a restore would come.
@@ -116,6 +129,12 @@ impl<M: Member> Writer<M> {
             Ok(Found::Nothing { .. }) | Err(Error::OtherKey { .. }) if has_foreign => Ok(new),
             found => found,
         };
+        let found = match found {
+            Ok(new @ Found::Nothing { .. }) if own.keys.is_none() => {
+                encryption::check_all_plain(store, self.is_invited).await.map(|()| new)
+            }
+            found => found,
+        };
         match &found {
             Ok(Found::Own(catalog)) => {
                 self.tail.note_stored(catalog.restorable_end());
@@ -170,6 +189,15 @@ impl<M: Member> Writer<M> {
         }
         let known = self.history;
         let found = self.find().await?;
+        let history = match &found {
+            Found::Own(catalog) => catalog.history,
+            Found::Nothing { earlier } => {
+                HistoryName { cluster_id: self.settings.cluster_id, earlier: *earlier }
+            }
+        };
+        if self.read_changed_head(history).await?.is_some_and(|head| head.is_copying) {
+            self.last_change.1 = Instant::now();
+        }
         let is_written = self.last_change.1.elapsed() <= patience;
         // Otherwise another member has begun a new history, and may continue it.
         if self.history == known && !is_written && self.tail.lag() > PATIENCE {
@@ -177,6 +205,35 @@ impl<M: Member> Writer<M> {
             self.write_from(found).await?;
         }
         Ok(())
+    }
+
+    /// In an idle cluster whose leader does not write, only the head shows that the writer is gone.
+    pub(super) async fn take_over_if_abandoned(&mut self) -> Result<(), Error> {
+        let Some(history) = self.history.filter(|_| Instant::now() >= self.next_head_check) else {
+            return Ok(());
+        };
+        let [part, ..] = self.settings.member_id.to_le_bytes();
+        self.next_head_check = Instant::now() + INSPECTION_INTERVAL * (256 + u32::from(part)) / 256;
+        let is_unchanged = self.read_changed_head(history).await?.is_none();
+        if is_unchanged && self.last_head_ms.is_some() && self.member.catch_up().await {
+            tracing::info!("no member writes the backup, and this member goes on with it");
+            self.resumes = true;
+        }
+        Ok(())
+    }
+
+    /// The other writer's head, unless it is missing or the same as last time.
+    async fn read_changed_head(&mut self, history: HistoryName) -> Result<Option<Head>, Error> {
+        let (Some(store), keys) = (&self.store, self.settings.keys.as_deref()) else {
+            return Ok(None);
+        };
+        // Only numbered heads need a listing, which costs more.
+        let mut head = Head::read_if_usable(store, keys, history, Slot::Latest).await?;
+        if head.as_ref().map(|head| head.time_ms) <= self.last_head_ms {
+            head = Head::read_newest_usable(store, keys, history).await?;
+        }
+        let before = std::mem::replace(&mut self.last_head_ms, head.as_ref().map(|it| it.time_ms));
+        Ok(head.filter(|head| Some(head.time_ms) != before))
     }
 
     /// Begins to write, in the history that was found or in a new one.
@@ -208,10 +265,13 @@ impl<M: Member> Writer<M> {
         self.needs_copy = !is_whole || !has_copy || catalog.newest_copy() < self.newest_copy;
         self.newest_copy = catalog.newest_copy();
         (self.heads, self.neighbours) = (Heads::default(), Neighbours::default());
+        (self.tidying, self.findings, self.needed_after) = (None, Findings::default(), 0);
         self.has_lost &= self.needs_copy || has_gap;
         let newest_ms = catalog.copies.last().map_or(0, Copy::time_ms);
         self.status.copied_ms.store(newest_ms, Ordering::Relaxed);
-        let age = Duration::from_millis(u64::try_from(now_ms() - newest_ms).unwrap_or_default());
+        let age = Duration::from_millis(
+            u64::try_from(self.clock.now_ms() - newest_ms).unwrap_or_default(),
+        );
         self.next_copy = Instant::now() + self.settings.copy_interval.saturating_sub(age);
         self.set_history(Some(catalog.history));
         self.stored = Some(stored);

@@ -49,6 +49,8 @@ async fn write_backup(
         for round in 0..7 {
             member.can_copy.store(round < 5, Ordering::Relaxed);
             for _ in 0..=numbers.below(3) {
+                // Each entry has a time of its own.
+                tokio::time::sleep(Duration::from_millis(1)).await;
                 member.put(&format!("key/{}", numbers.below(5)), round.to_string());
             }
             tokio::time::sleep(Duration::from_millis(410)).await;
@@ -141,9 +143,13 @@ async fn damage_each_file(seed: u64) {
         let is_listed =
             spans.iter().any(|it| (it.first.revision..=it.last.revision).contains(&wanted));
         assert_eq!(is_listed, revisions.contains(&wanted), "{context}");
-        for moment in [Moment::Revision(wanted), Moment::Time(time_ms)] {
-            assert_eq!(restore(moment, false).await, is_listed.then_some(wanted), "{context}");
-        }
+        let restored = restore(Moment::Revision(wanted), false).await;
+        assert_eq!(restored, is_listed.then_some(wanted), "{context}");
+        // A span begins with the first confirmed time, which follows the write of its revision.
+        let is_listed =
+            spans.iter().any(|it| (it.first.time_ms..=it.last.time_ms).contains(&time_ms));
+        let restored = restore(Moment::Time(time_ms), false).await;
+        assert_eq!(restored, is_listed.then_some(wanted), "{context}");
         for path in trial.keys() {
             std::fs::write(path, &all[*path]).unwrap();
         }

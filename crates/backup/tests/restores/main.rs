@@ -20,12 +20,12 @@ use retcd_backup::plan::{Location, Span};
 use retcd_backup::restore::{Moment, Restored, Work, restore};
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
 use retcd_backup::{
-    BackupLocation, Catalog, Error, HistoryName, Keys, Logged, Manifest, Position, Proof, Store,
-    Tail,
+    BackupLocation, Catalog, Clocks, Error, HistoryName, Keys, Logged, Manifest, Position, Proof,
+    Store, Tail,
 };
 use retcd_bbolt::{PageSize, Writer as FileWriter};
 use retcd_conversion::Recipient;
-use retcd_state_machine::backend::Backend;
+use retcd_state_machine::backend::{Backend, Size};
 use retcd_state_machine::{Config, Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::encryption::Keys as DiskKeys;
@@ -42,6 +42,8 @@ struct Member {
     backend: Arc<LmdbBackend>,
     tail: Arc<Tail>,
     can_copy: AtomicBool,
+    /// The time at its start, by the system's clock and by that of the runtime.
+    begin: (i64, tokio::time::Instant),
 }
 
 struct State {
@@ -70,7 +72,12 @@ impl Member {
         let state = State { machine, position, log: Vec::new(), past: Vec::new() };
         let tail = Arc::new(Tail::new(Position::default(), 1));
         let state = Mutex::new(state);
-        Arc::new(Member { state, reader, backend, tail, can_copy: AtomicBool::new(true) })
+        let begin = (writer::now_ms(), tokio::time::Instant::now());
+        Arc::new(Member { state, reader, backend, tail, can_copy: AtomicBool::new(true), begin })
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.begin.0 + i64::try_from(self.begin.1.elapsed().as_millis()).unwrap()
     }
 
     fn propose(&self, change: impl FnOnce(&mut InternalRaftRequest)) -> i64 {
@@ -86,8 +93,7 @@ impl Member {
         state.machine.apply(&entries, |_| false, Duration::ZERO, &mut results).unwrap();
         state.log.extend(entries.iter().cloned());
         let revision = self.reader.revision();
-        // Each entry has a time of its own.
-        let time_ms = writer::now_ms().max(state.past.last().map_or(0, |(_, time, _)| time + 1));
+        let time_ms = self.now_ms();
         self.tail.push(&entries, revision, time_ms);
         let keys = keys(&self.reader);
         state.past.push((revision, time_ms, keys));
@@ -159,12 +165,10 @@ impl writer::Member for Member {
                 Ok(())
             })?;
         }
-        let time_ms = state.past.last().map_or_else(writer::now_ms, |(_, time, _)| *time);
         Ok(Snapshot {
             index: state.position.index,
             term: state.position.term,
             revision: self.reader.revision(),
-            time_ms,
             file: Box::pin(tokio_stream::iter([Ok(file.into())])),
         })
     }
@@ -176,6 +180,10 @@ impl writer::Member for Member {
         Ok(Proof { position: state.position, revision: hashed.revision, hash: hashed.hash })
     }
 
+    fn clocks(&self) -> Clocks {
+        Clocks { own_ms: self.now_ms(), voters_ms: vec![Some(self.now_ms())] }
+    }
+
     fn manifest(&self) -> Manifest {
         Manifest { history: self.reader.history_record(), ..Manifest::default() }
     }
@@ -184,8 +192,8 @@ impl writer::Member for Member {
         self.reader.census().live_versions
     }
 
-    fn database_bytes(&self) -> u64 {
-        0
+    fn database_size(&self) -> Size {
+        Size { total_bytes: 0, in_use_bytes: 0 }
     }
 
     fn memory(&self) -> Memory {
@@ -242,7 +250,8 @@ async fn restore_in(
 ) -> Result<Restored, Error> {
     let mut location = Location::read(store, key).await?;
     only.map_or(Ok(()), |history| location.select(history))?;
-    restore(&mut location, moment, accepts_loss, Work { dir, keys: &DiskKeys::default() }).await
+    let work = Work { database: &dir.join("restored"), keys: &DiskKeys::default() };
+    restore(&mut location, moment, accepts_loss, work).await
 }
 
 fn keys_of(restored: Restored) -> Pairs {

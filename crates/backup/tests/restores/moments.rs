@@ -51,8 +51,9 @@ fn each_moment_comes_back_as_it_was() {
         // The log is there from the first entry on, before the first copy.
         let (first_revision, first_time, _) = member.state.lock().past[0].clone();
         let spans = backup.extent.spans;
-        let [Span { first, last, copies }] = spans[..] else { panic!("{spans:?}") };
-        assert_eq!((first.revision, first.time_ms), (1, first_time));
+        let [Span { first, last, copies, .. }] = spans[..] else { panic!("{spans:?}") };
+        assert_eq!(first.revision, 1);
+        assert!((first.time_ms - first_time).abs() < 2000, "{first:?}");
         assert_eq!((last.revision, copies), (newest, catalog.copies.len()));
         let last_copy_ms = catalog.copies.last().unwrap().time_ms();
         assert!(last.time_ms >= last_copy_ms, "{last:?}");
@@ -65,7 +66,7 @@ fn each_moment_comes_back_as_it_was() {
                     (Moment::Revision(wanted), member.past(|revision, _| revision <= wanted))
                 }
                 1 => {
-                    let (begin, end) = (first_time, last.time_ms);
+                    let (begin, end) = (first.time_ms.max(first_time), last.time_ms);
                     let wanted = begin
                         + i64::try_from(numbers.below(u64::try_from(end - begin).unwrap()))
                             .unwrap();

@@ -21,7 +21,8 @@ fn proof_after(change: impl Fn(&Member)) -> Result<Proof, Error> {
         member.put("last", String::new());
         write(&store, &member, None, &|| ()).await;
         let mut plan = Location::read(&store, None).await?.histories.remove(0).plan;
-        let proof = prove(&mut plan, Work { dir: work.path(), keys: &DiskKeys::default() }).await;
+        let (database, keys) = (&work.path().join("proven"), &DiskKeys::default());
+        let proof = prove(&mut plan, Work { database, keys }).await;
         assert_eq!(restored(&store, None, &Moment::Newest).await.is_ok(), proof.is_ok());
         let accepted = restore_in(work.path(), &store, None, None, &Moment::Newest, true).await?;
         assert_eq!(accepted.shortfall.is_none(), proof.is_ok());
@@ -53,7 +54,8 @@ fn a_state_that_the_log_does_not_explain_is_refused() {
             let changes = vec![Change { bucket, key: b"unlogged".into(), value: Some(Vec::new()) }];
             member.backend.commit(&Batch { changes, ..Batch::default() }).unwrap();
         });
-        assert!(matches!(proof, Err(Error::Short { shortfall: Shortfall::OtherHash { .. }, .. })));
+        let Err(Error::Short { shortfall, .. }) = proof else { panic!("{proof:?}") };
+        assert!(matches!(*shortfall, Shortfall::OtherHash { .. }), "{shortfall}");
     }
 }
 
@@ -66,5 +68,5 @@ fn a_replay_stops_before_the_first_revision_that_differs() {
         member.propose(|request| request.put = Some(put));
     });
     let Err(Error::Short { shortfall, .. }) = proof else { panic!("{proof:?}") };
-    assert_eq!(shortfall, Shortfall::Diverged { index: 2, recorded: 3, found: 2 });
+    assert_eq!(*shortfall, Shortfall::Diverged { index: 2, recorded: 3, found: 2 });
 }

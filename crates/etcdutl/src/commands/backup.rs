@@ -101,6 +101,24 @@ pub(super) fn warn_unless_chain(location: &Location<'_>) {
     }
 }
 
+pub(super) fn warn_of_omissions(location: &Location<'_>) {
+    for omission in &location.omissions {
+        log::warn(&omission.to_string(), &[]);
+    }
+}
+
+/// The revision and the time of the last state that can be restored.
+pub(super) fn describe_end(surveyed: &Surveyed<'_>) -> Option<String> {
+    let Span { last, is_end_confirmed, .. } = surveyed.extent.spans.last()?;
+    Some(format!(
+        "cluster {}: restorable up to revision {} of {}{}",
+        surveyed.plan.name(),
+        last.revision,
+        format_time(last.time_ms),
+        if *is_end_confirmed { "" } else { " (the time is unconfirmed)" }
+    ))
+}
+
 /// Why a restore of the newest state would be refused, by what the plan has read so far.
 pub(super) fn shortfall(surveyed: &Surveyed<'_>) -> Option<String> {
     let Surveyed { plan, extent, .. } = surveyed;
@@ -133,10 +151,11 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     let rows = wait_for(async {
         let store = Store::open(&location, false)?;
         let mut rows = Vec::new();
-        let location = Location::read(&store, keys.as_ref()).await?;
+        let location = Location::survey(&store, keys.as_ref()).await?;
         warn_of_histories(&location);
         warn_of_faults(&location);
         warn_unless_chain(&location);
+        warn_of_omissions(&location);
         for surveyed in location.histories.iter().filter(|it| it.unreadable.is_none()) {
             let (history, bytes) = (surveyed.plan.name(), surveyed.plan.bytes());
             // Scripts wait for the first row as the sign of the first copy.
@@ -161,7 +180,7 @@ fn print(format: Format, rows: &[Row]) -> Result<(), Failure> {
     const TITLES: [&str; 7] =
         ["CLUSTER", "FROM REVISION", "FROM TIME", "TO REVISION", "TO TIME", "COPIES", "SIZE"];
     let cells = |row: &Row| {
-        let Span { first, last, copies } = row.span;
+        let Span { first, last, copies, .. } = row.span;
         [
             row.history.to_string(),
             first.revision.to_string(),

@@ -2,20 +2,19 @@
 
 use std::time::{Duration, SystemTime};
 
-use retcd_backup::plan::Location;
+use retcd_backup::plan::{Bracket, Location};
 use retcd_backup::restore::{self, Moment, Restored, Work};
-use retcd_backup::{HistoryName, Keys, Manifest, Store, format_time, is_running};
+use retcd_backup::{Error, HistoryName, Keys, Manifest, Store, format_time, is_running};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::NewCluster;
 use retcd_go_format::{duration, time};
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
 use super::restore::{
-    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, bumped,
-    cluster_at, layout, make,
+    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, begin, bumped,
+    cluster_at, complete,
 };
 use crate::growth::Growth;
-use crate::unfinished::WorkDir;
 use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {
@@ -54,25 +53,43 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let keys = backup::keys(invocation)?;
     let only = backup::selected(invocation)?;
     // Wrong flags fail before the backup is read.
-    cluster_at(invocation, 0, None)?;
+    let has_others = cluster_at(invocation, 0, None)?.members.len() > 1;
     let disk_keys = keys::read(invocation)?;
-    let to = layout(invocation)?;
-    let work = WorkDir::make(to.data_dir())?;
-    let growth = Growth::of("read the backup", work.path(), 0);
-    let (restored, revisions) = wait_for(async {
+    let (to, member) = begin(invocation)?;
+    let database = member.staging().backend_path();
+    let growth = Growth::of("read the backup", &member.staging().snap_dir(), 0);
+    let (restored, revisions, same_state) = wait_for(async {
         let store = Store::open(flags.text("from"), false)?;
         let mut location = Location::read(&store, keys.as_ref()).await?;
         let revisions = UsedRevisions::at(&location);
         only.map_or(Ok(()), |history| location.select(history))?;
         backup::warn_of_histories(&location);
-        let work = Work { dir: work.path(), keys: &disk_keys };
+        for end in location.histories.iter().filter_map(backup::describe_end) {
+            log::info(&end, &[]);
+        }
+        let work = Work { database: &database, keys: &disk_keys };
         let restored =
             restore::restore(&mut location, &moment, flags.bool(ACCEPT_LOSS.name), work).await;
         backup::warn_of_faults(&location);
-        Ok((restored?, revisions))
+        if !matches!(restored, Err(Error::Undecided(_))) {
+            backup::warn_of_omissions(&location);
+        }
+        let restored = restored?;
+        let same_state = match moment {
+            _ if !has_others => None,
+            _ if restored.is_first_of_revision => Some(Moment::Revision(restored.point.revision)),
+            Moment::Revision(_) | Moment::BeforeDelete(_) => {
+                Some(Moment::Revision(restored.point.revision))
+            }
+            Moment::Newest | Moment::Time(_) => {
+                restore::time_of(&mut location, &moment, &restored).await?.map(Moment::Time)
+            }
+        };
+        Ok((restored, revisions, same_state))
     })?;
     drop(growth);
-    let Restored { backend, history, point, is_first_of_revision, shortfall } = restored;
+    let Restored { backend, history, point, shortfall, bracket, .. } = restored;
+    bracket.into_iter().for_each(log_bracket);
     if let Some(shortfall) = shortfall {
         log::warn(&format!("as accepted, data may be lost: {shortfall}"), &[]);
     }
@@ -82,8 +99,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         _ => revisions.next(invocation, point.revision, &cluster),
     };
     revisions.warn_if_incomplete(history, &cluster);
-    let (new_revision, id) = make(&to, &*backend, &cluster, bumped, &disk_keys)?;
-    drop((backend, work));
+    let (new_revision, id) = complete(member, backend, &cluster, bumped, &disk_keys)?;
     let (history, revision, time) =
         (history.to_string(), point.revision.to_string(), format_time(point.time_ms));
     log::info(
@@ -97,18 +113,43 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             ("history-id", &id),
         ],
     );
-    if cluster.members.len() > 1 && !matches!(moment, Moment::Revision(_)) {
-        let target = if is_first_of_revision || matches!(moment, Moment::BeforeDelete(_)) {
-            ("--to-revision", &*revision)
-        } else {
-            ("--to-time", &*time)
-        };
-        log::info(
-            "restore the other members to the same state",
-            &[target, ("--cluster", &history)],
-        );
+    if has_others && !matches!(moment, Moment::Revision(_)) {
+        log_target_of_others(same_state.as_ref(), &revision, &history);
     }
     Ok(())
+}
+
+fn log_target_of_others(same_state: Option<&Moment>, revision: &str, history: &str) {
+    let (flag, value) = match same_state {
+        Some(Moment::Time(time_ms)) => ("--to-time", format_time(*time_ms)),
+        Some(_) => ("--to-revision", revision.to_owned()),
+        None => {
+            return log::warn(
+                "no confirmed time selects this state. If the backup may still grow, restore all \
+                 members, this one too, to its revision",
+                &[("--to-revision", revision), ("--cluster", history)],
+            );
+        }
+    };
+    log::info(
+        "restore the other members to the same state",
+        &[(flag, &value), ("--cluster", history)],
+    );
+}
+
+fn log_bracket(Bracket { before, after }: Bracket) {
+    let after_text = after.map_or_else(|| "none".to_owned(), |after| after.to_string());
+    log::info(
+        "the states around the target time",
+        &[("before", &before.to_string()), ("after", &after_text)],
+    );
+    if !before.is_confirmed || after.is_some_and(|after| !after.is_confirmed) {
+        log::warn(
+            "these times are unconfirmed: an older release has recorded when one member applied the \
+             writes, by its own clock",
+            &[],
+        );
+    }
 }
 
 /// The revisions that clients may have seen in any history at the location.

@@ -1,24 +1,35 @@
 //! `backup verify`: reads a whole backup, and on request restores it and compares its hash.
 
+use std::time::Duration;
+
 use retcd_backup::plan::{Location, Surveyed};
 use retcd_backup::restore::{Work, prove};
-use retcd_backup::{Error, Store};
+use retcd_backup::writer::now_ms;
+use retcd_backup::{Error, Store, format_time};
 use retcd_command_line::units::size;
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation, write_out};
+use retcd_go_format::duration;
+use retcd_storage::encryption;
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
-use crate::keys;
-use crate::unfinished;
+use crate::unfinished::Scratch;
+use crate::{keys, log};
 
 const RESTORE: Flag = Flag::bool(
     "restore",
     "also restore into $TMPDIR, and compare with a hash that the running cluster recorded",
 );
 
+const MAX_LAG: Flag =
+    Flag::duration("max-lag", "0s", "fail if the backup ended longer ago than this; 0 only warns");
+
+/// Far more than a running cluster needs between two heads.
+const LAG_WARNING: Duration = Duration::from_secs(600);
+
 pub(super) const COMMAND: Command = Command {
     operands: "<directory or URL>",
     short: "Reads a whole backup and reports damage",
-    flags: &[KEY_FILE, ALLOW_UNENCRYPTED, CLUSTER, RESTORE],
+    flags: &[KEY_FILE, ALLOW_UNENCRYPTED, CLUSTER, RESTORE, MAX_LAG],
     takes_files: true,
     ..Command::new("verify", "", Action::Run(run))
 };
@@ -34,24 +45,37 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let [location] = invocation.args.as_slice() else { return Err(invocation.wrong_count("1")) };
     let (keys, only) = (backup::keys(invocation)?, backup::selected(invocation)?);
     let scratch = if invocation.flags.bool(RESTORE.name) {
-        let keys = keys::read(invocation)?;
-        let dir = tempfile::TempDir::with_prefix("etcdutl-verify-");
-        let dir = dir.map_err(|error| Failure::error(&format!("$TMPDIR: {error}")))?;
-        let on_signal = unfinished::remove_on_signal(vec![dir.path().to_owned()])?;
-        Some((dir, keys, on_signal))
+        let disk_keys = keys::read(invocation)?;
+        // The key exists only in this process, so SIGKILL leaves nothing that can be read.
+        let disk_keys = if keys.is_some() { encryption::Keys::random() } else { disk_keys };
+        let dir = Scratch::make()?;
+        Some((dir.database(), disk_keys, dir))
     } else {
         None
     };
-    let work = scratch.as_ref().map(|(dir, keys, _)| Work { dir: dir.path(), keys });
+    let work = scratch.as_ref().map(|(database, keys, _)| Work { database, keys });
+    let max_lag = Some(invocation.flags.duration(MAX_LAG.name)).filter(|lag| !lag.is_zero());
     let mut report = Report::default();
     wait_for(async {
         let store = Store::open(&String::from_utf8_lossy(location), false)?;
-        let mut location = Location::read(&store, keys.as_ref()).await?;
+        let mut location = Location::survey(&store, keys.as_ref()).await?;
         only.map_or(Ok(()), |history| location.select(history))?;
         backup::warn_of_histories(&location);
         backup::warn_unless_chain(&location);
-        for surveyed in &mut location.histories {
-            report.add(surveyed, work).await?;
+        backup::warn_of_omissions(&location);
+        // Now, since reading a large backup takes a while.
+        for surveyed in location.histories.iter().filter(|it| !location.is_superseded(it)) {
+            if let Some(stale) = staleness(surveyed, max_lag.unwrap_or(LAG_WARNING)) {
+                log::warn(&stale, &[]);
+                let hint =
+                    if location.histories.len() > 1 { " (--cluster selects another)" } else { "" };
+                report.failures.extend(max_lag.map(|_| stale + hint));
+            }
+        }
+        let superseded = location.histories.iter().map(|it| location.is_superseded(it));
+        let superseded: Vec<bool> = superseded.collect();
+        for (surveyed, is_superseded) in location.histories.iter_mut().zip(superseded) {
+            report.add(surveyed, is_superseded, work).await?;
         }
         Ok(())
     })?;
@@ -66,10 +90,26 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
 }
 
+/// Why a history is not known to be current.
+fn staleness(surveyed: &Surveyed<'_>, max_lag: Duration) -> Option<String> {
+    let end_ms = surveyed.extent.spans.last()?.last.time_ms;
+    let (history, end, now_ms) = (surveyed.plan.name(), format_time(end_ms), now_ms());
+    let distance = Duration::from_millis(now_ms.abs_diff(end_ms));
+    let text = duration::format(Duration::from_secs(distance.as_secs()));
+    (distance > max_lag).then(|| {
+        if end_ms < now_ms {
+            format!("the backup of cluster {history} ended {text} ago, at {end}")
+        } else {
+            format!("the backup of cluster {history} ends in {text}, at {end}: a clock is wrong")
+        }
+    })
+}
+
 impl Report {
     async fn add(
         &mut self,
         surveyed: &mut Surveyed<'_>,
+        is_superseded: bool,
         work: Option<Work<'_>>,
     ) -> Result<(), Error> {
         let history = surveyed.plan.name();
@@ -79,7 +119,18 @@ impl Report {
             return Ok(());
         }
         surveyed.verify().await?;
-        let shortfall = backup::shortfall(surveyed);
+        let Surveyed { plan, extent, .. } = &*surveyed;
+        if is_superseded
+            && extent.spans.is_empty()
+            && !plan.has_had_copy()
+            && plan.faults().is_empty()
+        {
+            eprintln!(
+                "cluster {history} ended before its first copy, and a later one has followed"
+            );
+            return Ok(());
+        }
+        let (shortfall, end) = (backup::shortfall(surveyed), backup::describe_end(surveyed));
         let Surveyed { plan, extent, .. } = surveyed;
         for fault in plan.faults() {
             eprintln!("{fault}");
@@ -91,8 +142,8 @@ impl Report {
             let (from, to) = (pair[0].last.revision, pair[1].first.revision);
             eprintln!("cluster {history}: the log between revisions {from} and {to} is missing");
         }
-        if let Some(span) = extent.spans.last() {
-            eprintln!("cluster {history}: restorable up to revision {}", span.last.revision);
+        if let Some(end) = end {
+            eprintln!("{end}");
         }
         let is_intact = plan.faults().is_empty() && shortfall.is_none();
         let state = if is_intact { "all can be read" } else { "DAMAGED" };

@@ -1,7 +1,5 @@
 //! `export`: converts a data directory of our server to one of etcd's.
 
-use std::path::Path;
-
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::{
     Error, Obstacle, Target, Version, etcd_version_of, export, export_in_place,
@@ -10,9 +8,9 @@ use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::KeyId;
 
 use super::migrate::parse_version;
-use super::restore::is_missing_or_empty;
 use crate::file::{lock_member, require_exists};
 use crate::growth::Growth;
+use crate::unfinished::NewMember;
 use crate::{keys, log};
 
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
@@ -51,21 +49,18 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let target = target(invocation)?;
     let from = Layout::new(data_dir, Some(flags.text("wal-dir").into()));
     require_exists(&from.backend_path())?;
-    if !is_in_place && !is_missing_or_empty(Path::new(output_dir)) {
-        let message = format!("output-dir {output_dir:?} not empty or could not be read");
-        return Err(Failure::error(&message));
-    }
+    let to = Layout::new(output_dir, None);
+    let new =
+        (!is_in_place).then(|| NewMember::begin(&to, "output-dir", invocation)).transpose()?;
     let keys = keys::read(invocation)?;
     let (from, _lock) = lock_member(&from, invocation)?;
-    let to = Layout::new(output_dir, None);
     let size = from.layout().backend_path().metadata().map_or(0, |file| file.len());
-    let result = if is_in_place {
+    let result = if let Some(new) = &new {
+        let _growth = Growth::of("export", &new.staging().snap_dir(), size);
+        export(&from, new.staging(), target, &keys)
+    } else {
         let _growth = Growth::of("export", &to.snap_dir().join("export"), size);
         export_in_place(&from, target, &keys)
-    } else {
-        let _growth = Growth::of("export", &to.snap_dir(), size);
-        let _on_signal = crate::unfinished::new_member(&to)?;
-        export(&from, &to, target, &keys)
     };
     let exported = match result {
         Err(Error::NothingToExport { .. }) if is_in_place => {
@@ -73,6 +68,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         }
         result => result.map_err(|error| Failure::error(&error))?,
     };
+    new.map_or(Ok(()), NewMember::commit)?;
     log::info("exported", &[("data-dir", data_dir), ("output-dir", output_dir)]);
     let warn = |message: &str| log::warn(message, &[("output-dir", output_dir)]);
     exported.ignored.iter().for_each(|obstacle| warn(&consequence(obstacle)));
@@ -85,6 +81,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     if !is_in_place && !flags.text("wal-dir").is_empty() {
         warn("the exported WAL is in member/wal; move it to etcd's --wal-dir, or drop that flag");
+    }
+    if exported.is_log_end_lost {
+        warn(
+            "the end of the WAL is cut off or damaged, so the member's last writes may be missing",
+        );
     }
     if exported.has_dropped_limits {
         warn("the limits are not exported, since etcd has none");

@@ -9,12 +9,11 @@ use retcd_state_machine::cluster::Member;
 use retcd_storage::data_dir::Layout;
 
 use super::restore::{
-    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, bumped,
-    cluster_at, layout, make,
+    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, begin, bumped,
+    cluster_at, complete,
 };
 use crate::file::{lock_member, path_of, require_exists};
 use crate::growth::Growth;
-use crate::unfinished::WorkDir;
 use crate::{keys, log};
 
 const FENCE: Flag = Flag::bool(
@@ -35,7 +34,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::bad_args("recover needs the remaining data directories"));
     }
     refuse_misplaced_wal(invocation)?;
-    let to = layout(invocation)?;
+    let (to, member) = begin(invocation)?;
     let keys = keys::read(invocation)?;
     let layouts: Vec<_> = invocation.args.iter().map(|it| old_layout(&path_of(it))).collect();
     let mut locks = Vec::new();
@@ -53,9 +52,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let mut report = String::new();
     for (name, remains) in names.iter().zip(&remains) {
         report += &describe(name, remains);
-        if remains.log.is_err() {
+        if remains.lacks_log() {
             log::warn(
-                "found no WAL, so the member's last writes may be missing; if it ran with \
+                "found no current WAL, so the member's last writes may be missing; if it ran with \
                  --wal-dir, pass <data directory>:<WAL directory>",
                 &[("data-dir", name)],
             );
@@ -68,9 +67,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
               restore. Add a separate WAL directory or another member's directory, or restore a backup",
         ));
     };
-    let work = WorkDir::make(to.data_dir())?;
-    let growth = Growth::of("recover", work.path(), 0);
-    let recovered = recover(&way, &remains, &work.path().join("db"), &keys);
+    let growth = Growth::of("recover", &member.staging().snap_dir(), 0);
+    let recovered = recover(&way, &remains, &member.staging().backend_path(), &keys);
     let recovered = recovered.map_err(|error| Failure::error(&error))?;
     drop(growth);
     let lost = describe_loss(&way, &remains, &recovered);
@@ -92,7 +90,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if invocation.flags.bool(FENCE.name) {
         cluster.fenced_cluster = Some(cluster_to_fence(&remains, &members, &cluster)?);
     }
-    let (new_revision, id) = make(&to, &*backend, &cluster, bumped(invocation, revision), &keys)?;
+    let bumped = bumped(invocation, revision);
+    let (new_revision, id) = complete(member, backend, &cluster, bumped, &keys)?;
     let own = cluster.members.iter().find(|member| member.id == cluster.own);
     log::info(
         "recovered a cluster",
@@ -195,6 +194,9 @@ fn describe_loss(way: &Way<'_>, remains: &[Remains], recovered: &Recovered) -> O
         return Some(format!(
             "{writes}, at least up to entry {last}, are lost in a gap or in damaged files"
         ));
+    }
+    if way.lacks_log(remains) && !recovered.missing.is_empty() {
+        return Some(format!("{writes} may be lost with a missing WAL"));
     }
     let is_in_doubt = !recovered.missing.is_empty() && remains.iter().any(Remains::is_log_end_lost);
     is_in_doubt.then(|| format!("{writes} may be lost with the end of a log"))

@@ -1,20 +1,21 @@
 //! `snapshot restore`: makes the data directory of a member of a new cluster from a snapshot.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use retcd_bbolt::trailer;
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
-use retcd_conversion::{Bump, NewCluster, restore};
+use retcd_conversion::{Bump, NewCluster, restore, restore_in_place};
 use retcd_net::{InitialCluster, UrlList};
-use retcd_state_machine::backend::Backend;
 use retcd_state_machine::cluster::{Member, cluster_id, first_members};
 use retcd_state_machine::history::HistoryRecord;
+use retcd_storage::backend::LmdbBackend;
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 
 use crate::file::{LockedDatabase, path_of};
 use crate::growth::Growth;
-use crate::unfinished::{self, WorkDir};
+use crate::unfinished::NewMember;
 use crate::{keys, log};
 
 pub(super) const DATA_DIR: Flag =
@@ -77,7 +78,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let token = flags.text(TOKEN.name);
     let new_cluster = new_cluster(invocation, token, None)?;
     let keys = keys::read(invocation)?;
-    let to = layout(invocation)?;
+    let (to, member) = begin(invocation)?;
     let path = path_of(file);
     let (wal_dir, snap_dir) = (to.wal_dir(), to.snap_dir());
     let fields = [
@@ -92,11 +93,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     check_hash(&path, flags.bool(SKIP_HASH_CHECK.name)).map_err(|error| Failure::error(&error))?;
     let snapshot = LockedDatabase::open(&path, invocation, &keys)?;
     let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
-    let growth = Growth::of("restore", &snap_dir, size.in_use_bytes);
-    let on_signal = unfinished::new_member(&to)?;
-    let history = restore(&*snapshot.backend, &to, &new_cluster, bump, &keys)
+    let growth = Growth::of("restore", &member.staging().snap_dir(), size.in_use_bytes);
+    let history = restore(&*snapshot.backend, member.staging(), &new_cluster, bump, &keys)
         .map_err(|error| Failure::error(&error))?;
-    drop((on_signal, growth));
+    drop(growth);
+    member.commit()?;
     for member in &new_cluster.members {
         log::info(
             "added member",
@@ -157,19 +158,18 @@ pub(super) fn bumped(invocation: &Invocation, newest: i64) -> Option<i64> {
     (bump > 0).then(|| newest.saturating_add_unsigned(bump))
 }
 
-/// Makes the data directory. Returns its first revision and its history ID, for the log.
-pub(super) fn make(
-    to: &Layout,
-    state: &dyn Backend,
+/// Completes the data directory that has a replayed database. Returns its first revision and its
+/// history ID, for the log.
+pub(super) fn complete(
+    member: NewMember,
+    database: Arc<LmdbBackend>,
     cluster: &NewCluster,
     bumped: Option<i64>,
     keys: &Keys,
 ) -> Result<(String, String), Failure> {
-    let size = state.size().map_err(|error| Failure::error(&error))?;
-    let _growth = Growth::of("restore", &to.snap_dir(), size.in_use_bytes);
-    let _on_signal = unfinished::new_member(to)?;
-    let history = restore(state, to, cluster, bumped.map(Bump::To), keys);
+    let history = restore_in_place(database, member.staging(), cluster, bumped, keys);
     let history = history.map_err(|error| Failure::error(&error))?;
+    member.commit()?;
     Ok((history.start_revision().unwrap_or_default().to_string(), id_text(&history)))
 }
 
@@ -177,30 +177,16 @@ fn id_text(history: &HistoryRecord) -> String {
     history.id().map(|id| id.to_string()).unwrap_or_default()
 }
 
-pub(super) fn layout(invocation: &Invocation) -> Result<Layout, Failure> {
+/// Locks the new data directory. Also returns the final paths.
+pub(super) fn begin(invocation: &Invocation) -> Result<(Layout, NewMember), Failure> {
     let flags = &invocation.flags;
     let data_dir = match flags.text("data-dir") {
         "" => format!("{}.etcd", flags.text("name")),
         dir => dir.to_owned(),
     };
-    WorkDir::remove_left(data_dir.as_ref());
-    if !is_missing_or_empty(Path::new(&data_dir)) {
-        let message = format!("data-dir {data_dir:?} not empty or could not be read");
-        return Err(Failure::error(&message));
-    }
-    let wal_dir = flags.text("wal-dir");
-    if !wal_dir.is_empty() && Path::new(wal_dir).exists() {
-        return Err(Failure::error(&format!("wal-dir {wal_dir:?} exists")));
-    }
-    Ok(Layout::new(data_dir, Some(wal_dir.into())))
-}
-
-/// Whether a directory is missing or empty. A volume that was mounted there may have the folder of its file system.
-pub(super) fn is_missing_or_empty(dir: &Path) -> bool {
-    let is_own = |entry: std::io::Result<std::fs::DirEntry>| {
-        entry.is_ok_and(|entry| entry.file_name() != "lost+found")
-    };
-    !dir.exists() || std::fs::read_dir(dir).is_ok_and(|entries| !entries.into_iter().any(is_own))
+    let to = Layout::new(data_dir, Some(flags.text("wal-dir").into()));
+    let member = NewMember::begin(&to, DATA_DIR.name, invocation)?;
+    Ok((to, member))
 }
 
 /// Verifies the SHA-256 digest at the end of a snapshot. Databases of our server never have one.

@@ -7,9 +7,10 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use retcd_backup::writer::{self, Memory, Snapshot};
-use retcd_backup::{Error, Logged, Manifest, Position, Proof};
+use retcd_backup::{Clocks, Error, Logged, Manifest, Position, Proof};
 use retcd_config::Config;
 use retcd_peer::Chunks;
+use retcd_state_machine::backend::Size;
 use retcd_state_machine::state_hash::StateHash;
 use retcd_state_machine::{DurableState, Reader};
 use retcd_storage_thread::{Destination, Export};
@@ -53,9 +54,18 @@ impl writer::Member for BackupSource {
         let Export { state, chunks, .. } =
             export.map_err(|error| Error::Source(error.message().to_owned()))?;
         let DurableState { index, term, .. } = state;
-        // Read after the export, so both are upper bounds for the exported state.
-        let (revision, time_ms) = (self.reader.revision(), writer::now_ms());
-        Ok(Snapshot { index, term, revision, time_ms, file: Box::pin(File(chunks)) })
+        // Read after the export, so it is an upper bound for the exported state.
+        let revision = self.reader.revision();
+        Ok(Snapshot { index, term, revision, file: Box::pin(File(chunks)) })
+    }
+
+    fn clocks(&self) -> Clocks {
+        let (own_ms, own_id) = (writer::now_ms(), self.node.local.member_id());
+        let network = self.node.membership.network();
+        let clock =
+            |id| if id == own_id { Some(own_ms) } else { network.clock(id).map(writer::epoch_ms) };
+        let voters = self.reader.members().into_iter().filter(|member| !member.is_learner);
+        Clocks { own_ms, voters_ms: voters.map(|voter| clock(voter.id)).collect() }
     }
 
     fn manifest(&self) -> Manifest {
@@ -69,8 +79,10 @@ impl writer::Member for BackupSource {
         self.reader.census().live_versions
     }
 
-    fn database_bytes(&self) -> u64 {
-        self.reader.size().in_use_bytes + self.reader.pending_bytes() as u64
+    fn database_size(&self) -> Size {
+        let (size, pending) = (self.reader.size(), self.reader.pending_bytes() as u64);
+        let in_use_bytes = size.in_use_bytes + pending;
+        Size { total_bytes: size.total_bytes.max(in_use_bytes), in_use_bytes }
     }
 
     async fn hash(&self) -> Result<Proof, Error> {

@@ -41,6 +41,13 @@ pub enum Error {
         database.display()
     )]
     OtherHistory { dir: PathBuf, database: PathBuf, history: String },
+    #[error(
+        "{} is left over from another history than that of the database, which has {history}: \
+         restored files were copied over the old ones. Move the whole data directory and WAL \
+         directory aside, and copy or restore again",
+        mark.display()
+    )]
+    MergedHistories { mark: PathBuf, history: String },
     #[error("listen for peers: {0}")]
     Listen(#[source] std::io::Error),
     #[error(transparent)]

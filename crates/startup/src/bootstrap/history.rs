@@ -18,7 +18,12 @@ pub(super) fn check_history(layout: &Layout, keys: &Keys) -> Result<(), Error> {
     let marked = history_mark::read(&RealFs, &dir);
     // A restore always marks its log, but a running member must learn the ID first.
     let is_just_restored = record.fork().is_some() && record.last_mark().is_none();
-    if marked.iter().any(|marked| *marked != id) || marked.is_empty() && is_just_restored {
+    let other = marked.iter().find(|marked| **marked != id);
+    if let Some(other) = other.filter(|_| marked.contains(&id)) {
+        let mark = history_mark::path(&dir, *other);
+        return Err(Error::MergedHistories { mark, history: record.to_string() });
+    }
+    if other.is_some() || marked.is_empty() && is_just_restored {
         return Err(Error::OtherHistory { dir, database, history: record.to_string() });
     }
     Ok(())

@@ -110,8 +110,8 @@ pub(super) fn write_error(path: &Path, source: heed::Error) -> Error {
 pub(super) fn inspect_error(path: &Path, error: data_dir::Error) -> Error {
     match error {
         data_dir::Error::Io { operation, path, source } => Error::Io { operation, path, source },
-        locked @ data_dir::Error::Locked { .. } => {
-            io_error("inspect", path, std::io::Error::other(locked))
+        error @ (data_dir::Error::Locked { .. } | data_dir::Error::Unfinished { .. }) => {
+            io_error("inspect", path, std::io::Error::other(error))
         }
     }
 }

@@ -110,7 +110,7 @@ impl Keys {
     }
 
     /// One key that exists only in this process.
-    pub(super) fn random() -> Self {
+    pub fn random() -> Self {
         Keys::new(&KeyList { keys: vec![random()], encrypts: true })
     }
 

@@ -1,7 +1,7 @@
 //! The history of a log: a file `<ID>.history` in its directory, which etcd and older releases
 //! ignore. Only the name is read. The content shows an operator the parent and the fork position.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use retcd_state_machine::history::{HistoryId, HistoryRecord};
 
@@ -17,12 +17,16 @@ pub fn read(fs: &dyn Fs, dir: &Path) -> Vec<HistoryId> {
     fs.list(dir).unwrap_or_default().iter().filter_map(id).collect()
 }
 
+pub fn path(dir: &Path, id: HistoryId) -> PathBuf {
+    dir.join(format!("{id}{SUFFIX}"))
+}
+
 /// Records a history in place of any other, durably. A record without an ID only removes others.
 ///
 /// # Errors
 /// I/O.
 pub fn write(fs: &dyn Fs, dir: &Path, record: &HistoryRecord) -> Result<(), Error> {
-    let path = |id| dir.join(format!("{id}{SUFFIX}"));
+    let path = |id| path(dir, id);
     let marked = read(fs, dir);
     if marked == record.id().as_slice() {
         return Ok(());

@@ -46,6 +46,7 @@ mod record;
 mod salvage;
 mod segment;
 mod separator;
+pub mod unused_mark;
 mod writer;
 
 pub use encrypted::{FormerKeys, check_encrypted_after, check_keys, purge_former_keys};

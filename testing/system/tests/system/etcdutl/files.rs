@@ -339,14 +339,18 @@ fn recover_asks_for_a_separate_wal_directory() {
     let (root, file) = snapshot();
     let wal = root.path().join("wal").display().to_string();
     let (old, _) = restore_snapshot(&root, &file, &["--wal-dir", &wal]);
-    let recover = |from: &str, to: &str| {
-        let outcome =
-            etcdutl(&["recover", from, "--data-dir", root.path().join(to).to_str().unwrap()]);
-        assert_eq!(outcome.code, 0, "{}", outcome.stderr);
-        outcome.stderr
+    let recover = |from: &[&str], to: &str| {
+        etcdutl(
+            &[&["recover", "--data-dir", root.path().join(to).to_str().unwrap()], from].concat(),
+        )
     };
-    assert!(recover(old.to_str().unwrap(), "without").contains("--wal-dir"));
-    assert!(!recover(&format!("{}:{wal}", old.display()), "with").contains("--wal-dir"));
+    let refused = recover(&[old.to_str().unwrap()], "without");
+    let has_hints =
+        ["--wal-dir", "--accept-data-loss"].iter().all(|it| refused.stderr.contains(it));
+    assert!(refused.code == 1 && has_hints, "{}", refused.stderr);
+    assert_eq!(recover(&[old.to_str().unwrap(), "--accept-data-loss"], "without").code, 0);
+    let whole = recover(&[&format!("{}:{wal}", old.display())], "with");
+    assert!(whole.code == 0 && !whole.stderr.contains("--wal-dir"), "{}", whole.stderr);
 
     let new = root.path().join("new").display().to_string();
     for misplaced in [&wal, &format!("--wal-dir={wal}")] {

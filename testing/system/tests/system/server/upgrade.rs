@@ -5,7 +5,7 @@
 //! release gave. It also has backups. The last test needs the programs of the last release.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 use retcd_testkit::{
     Cluster, Load, Member, MemberPlan, Plan, Tool, Workload, binary, last_release, server_binary,
@@ -36,12 +36,14 @@ fn data_of_every_format_opens_whole() {
     }
 }
 
-/// In both backups a third learner was refused, and concurrent puts met a limit of one key. A
-/// replay that accepts the learner enforces no limit. Only the newer backup has a hash.
+/// In all backups a third learner was refused, and concurrent puts met a limit of one key, except
+/// in 0.2.0, which has no limits. A replay that accepts the learner enforces no limit.
 #[test]
 fn backups_of_every_format_are_restored_exactly() {
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
-    for (release, has_hash) in [("0.2.2", false), ("0.2.3", true)] {
+    for release in ["0.2.0", "0.2.1", "0.2.2", "0.2.3", "0.2.4"] {
+        let [has_limits, has_hash, has_confirmed_times] =
+            ["0.2.1", "0.2.3", "0.2.4"].map(|first| release >= first);
         let member = Member::start_on(&server_binary(), &[], |dir| {
             let succeeds =
                 |command: &mut Command| command.current_dir(dir).status().unwrap().success();
@@ -52,15 +54,26 @@ fn backups_of_every_format_are_restored_exactly() {
             assert!(etcdutl("backup verify backup"));
             assert_eq!(etcdutl("backup verify backup --restore"), has_hash);
             assert!(etcdutl("restore --from backup --data-dir data"));
+            let output = |args: &[&str]| {
+                let output = Command::new(binary("etcdutl")).args(args).current_dir(dir).output();
+                let Output { status, stdout, stderr } = output.unwrap();
+                let text = String::from_utf8([stdout, stderr].concat()).unwrap();
+                assert!(status.success(), "{release}: {text}");
+                text
+            };
+            let row = output(&["backup", "list", "backup"]);
+            let end = row.split(", ").nth(4).unwrap();
+            let text = output(&["restore", "--from=backup", "--data-dir=timed", "--to-time", end]);
+            assert_eq!(text.contains("times are unconfirmed"), !has_confirmed_times, "{text}");
         });
         let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
         let output = |args: &[&str]| String::from_utf8(tool.run(args).stdout).unwrap();
         let keys = output(&["get", "", "--prefix", "--keys-only"]);
         let counts = ["copied/", "logged/", "team/"].map(|prefix| keys.matches(prefix).count());
-        assert_eq!(counts, [2, 2, 1], "{release}: {keys}");
+        assert_eq!(counts, [2, 2, if has_limits { 1 } else { 8 }], "{release}: {keys}");
         assert_eq!(output(&["user", "list"]), "app\n");
         assert!(output(&["lease", "list"]).starts_with("found 1 leases"));
-        assert!(output(&["limit", "list"]).contains("team/"));
+        assert_eq!(output(&["limit", "list"]).contains("team/"), has_limits);
     }
 }
 

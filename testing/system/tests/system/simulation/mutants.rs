@@ -133,8 +133,8 @@ fn every_mutant_is_found() {
     let seeds = from_environment("SIM_MUTANT_SEEDS").map(|seeds| seeds.parse().unwrap());
     let is_wanted =
         |mutant: &&Mutant| only.as_ref().is_none_or(|name| *name == format!("{mutant:?}"));
-    let left =
-        Mutex::new(Mutant::ALL.iter().filter(|it| !OF_PROCESSES.contains(it)).filter(is_wanted));
+    let is_simulated = |mutant: &&Mutant| !OF_PROCESSES.contains(mutant) && !mutant.is_of_backup();
+    let left = Mutex::new(Mutant::ALL.iter().filter(is_simulated).filter(is_wanted));
     let missed = Mutex::new(Vec::new());
     let search = || {
         while let Some(&mutant) = { left.lock().unwrap().next() } {

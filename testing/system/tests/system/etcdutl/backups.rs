@@ -1,0 +1,237 @@
+//! `restore` and `backup verify` when they are killed, repeated, or meet a member.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+
+use retcd_testkit::wait::{ensure, until};
+use retcd_testkit::{
+    BucketFaults, BucketServer, CLUSTER_TIMEOUT, Member, Tool, binary, server_binary,
+};
+use tempfile::TempDir;
+
+struct Site {
+    dir: TempDir,
+}
+
+impl Site {
+    fn new() -> Self {
+        Site { dir: TempDir::new().unwrap() }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn command(&self, args: &str) -> Command {
+        let mut command = Command::new(binary("etcdutl"));
+        command.args(args.split_whitespace()).current_dir(self.dir.path());
+        command.env("TMPDIR", self.dir.path());
+        command
+    }
+
+    /// Whether etcdutl has succeeded, and all that it has printed.
+    fn run(&self, args: &str) -> (bool, String) {
+        let Output { status, stdout, stderr } = self.command(args).output().unwrap();
+        (status.success(), String::from_utf8([stdout, stderr].concat()).unwrap())
+    }
+
+    fn start(&self, restore_flags: Option<&str>) -> (Member, String) {
+        let (url, mut output) = (format!("--backup-url={}", self.path("backup").display()), None);
+        let member = Member::start_on(&server_binary(), &[&url], |dir| {
+            let args =
+                |flags| format!("restore --from backup --data-dir {}/data {flags}", dir.display());
+            output = restore_flags.map(|flags| self.run(&args(flags)));
+        });
+        let (succeeds, text) = output.unwrap_or((true, String::new()));
+        assert!(succeeds, "{text}");
+        (member, text)
+    }
+
+    async fn wait_for_revision(&self, revision: i64) {
+        until(CLUSTER_TIMEOUT, async || {
+            let (_, text) = self.run("backup list backup -w json");
+            ensure(text.contains(&format!("\"to\":{{\"revision\":{revision},")), &text)
+        })
+        .await;
+    }
+}
+
+fn put(member: &Member, keys: &[&str]) {
+    for key in keys {
+        Tool::new(&binary("etcdctl"), &member.endpoint()).expect(&["put", key, "value"]);
+    }
+}
+
+#[tokio::test]
+async fn a_first_attempt_does_not_hide_the_newer_state() {
+    let site = Site::new();
+    let (member, _) = site.start(None);
+    put(&member, &["a", "b", "c"]);
+    site.wait_for_revision(4).await;
+    drop(member);
+    let (first, text) = site.start(Some("--to-revision 2"));
+    assert!(text.contains("restorable up to revision 4 of 20"), "{text}");
+    site.wait_for_revision(1_000_000_004).await;
+    let shows_both = |text: &str, keys: &str| {
+        let ends = text.lines().filter(|line| line.contains("--from 'backup' --cluster"));
+        let ends: Vec<_> = ends.collect();
+        assert!(ends[0].contains("revision 4 of") && ends[0].contains("3 keys"), "{text}");
+        assert!(ends[1].contains(keys), "{text}");
+    };
+    let (succeeds, text) = site.run("restore --from backup --data-dir second");
+    assert!(!succeeds && !site.path("second").exists(), "{text}");
+    shows_both(&text, "1 keys");
+    assert!(site.run("restore --from backup --data-dir explicit --to-revision 3").0);
+
+    put(&first, &["d"]);
+    site.wait_for_revision(1_000_000_005).await;
+    let (succeeds, text) = site.run("restore --from backup --data-dir second");
+    assert!(succeeds, "{text}");
+    shows_both(&text, "2 keys");
+}
+
+#[tokio::test]
+async fn an_expired_deletion_is_not_replaced_by_one_of_an_earlier_history() {
+    let site = Site::new();
+    let etcdctl = |member: &Member, line: &str| {
+        let args: Vec<&str> = line.split(' ').collect();
+        Tool::new(&binary("etcdctl"), &member.endpoint()).expect(&args);
+    };
+    let (parent, _) = site.start(None);
+    for line in ["put k old", "del k"] {
+        etcdctl(&parent, line);
+    }
+    site.wait_for_revision(3).await;
+    drop(parent);
+    let histories = || site.path("backup").read_dir().unwrap().map(|it| it.unwrap().path());
+    let earlier: Vec<PathBuf> = histories().collect();
+    let (mut child, _) = site.start(Some(""));
+    site.wait_for_revision(1_000_000_003).await;
+    assert!(site.run("restore --from backup --before-delete k --data-dir old").0);
+
+    for line in ["put k new", "del k", "put other x", "compact 1000000006 --physical"] {
+        etcdctl(&child, line);
+    }
+    // The log that has the deletion is gone, as after the retention period.
+    child.process().pause();
+    histories()
+        .filter(|it| !earlier.contains(it))
+        .for_each(|it| std::fs::remove_dir_all(it).unwrap());
+    child.crash_and_restart();
+    put(&child, &["last"]);
+    site.wait_for_revision(1_000_000_007).await;
+    let (succeeds, text) = site.run("restore --from backup --before-delete k --data-dir new");
+    assert!(!succeeds && text.contains("no deletion of k"), "{text}");
+}
+
+#[test]
+fn a_wal_that_is_not_the_current_one_is_not_trusted() {
+    let site = Site::new();
+    let (wal, other) = (site.path("wal"), Member::start(&server_binary(), &[]));
+    let file = site.path("saved.db").display().to_string();
+    Tool::new(&binary("etcdctl"), &other.endpoint()).expect(&["snapshot", "save", &file]);
+    let mut member =
+        Member::start_on(&server_binary(), &[&format!("--wal-dir={}", wal.display())], |dir| {
+            assert!(
+                site.run(&format!("snapshot restore saved.db --data-dir {}/data", dir.display())).0
+            );
+            let copied =
+                Command::new("cp").arg("-r").args([&dir.join("data/member/wal"), &wal]).status();
+            assert!(copied.unwrap().success());
+        });
+    put(&member, &["a"]);
+    member.process().kill();
+    let data = member.data_dir().display().to_string();
+    let foreign = "--data-dir foreign --initial-cluster-token foreign";
+    assert!(site.run(&format!("snapshot restore saved.db {foreign}")).0);
+    for (command, hint) in [
+        (format!("recover {data} --data-dir new"), "--accept-data-loss"),
+        (format!("export --data-dir {data} --output-dir new"), "has since run with another one"),
+        ("export --data-dir foreign --wal-dir wal --output-dir new".to_owned(), "check --wal-dir"),
+    ] {
+        let (succeeds, text) = site.run(&command);
+        assert!(!succeeds && text.contains(hint), "{command}: {text}");
+    }
+    assert!(site.run(&format!("recover {data}:wal --data-dir new")).0);
+}
+
+/// Starts a restore that waits for a store that does not answer.
+async fn hanging_restore(site: &Site, store: &BucketServer) -> Child {
+    let refusal = Some((503, String::new()));
+    store.set_faults(BucketFaults { refusal, ..BucketFaults::default() });
+    let mut command = site.command("restore --from s3://bucket/etcd --data-dir data");
+    let child = command.envs(store.environment()).stderr(Stdio::null()).spawn().unwrap();
+    until(CLUSTER_TIMEOUT, async || ensure(!store.requests().is_empty(), "a request")).await;
+    child
+}
+
+fn member_on(dir: &Path) -> Output {
+    let mut command = Command::new(server_binary());
+    command
+        .args(["--listen-client-urls=http://127.0.0.1:0", "--listen-peer-urls=http://127.0.0.1:0"]);
+    command.arg("--advertise-client-urls=http://127.0.0.1:0").arg("--data-dir").arg(dir);
+    command.output().unwrap()
+}
+
+#[tokio::test]
+async fn a_killed_restore_stops_a_member_and_can_be_repeated() {
+    let (site, store) = (Site::new(), BucketServer::start());
+    let (member, _) = site.start(None);
+    put(&member, &["a"]);
+    site.wait_for_revision(2).await;
+    let mut restore = hanging_restore(&site, &store).await;
+    let (succeeds, text) = site.run("restore --from backup --data-dir data --timeout 10ms");
+    assert!(!succeeds && text.contains("in use by another process"), "{text}");
+    restore.kill().unwrap();
+    restore.wait().unwrap();
+
+    let refused = member_on(&site.path("data"));
+    let log = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && log.contains("data/.restoring was left by"), "{log}");
+    let (succeeds, text) = site.run("restore --from backup --data-dir data");
+    assert!(succeeds && !site.path("data/.restoring").exists(), "{text}");
+}
+
+#[test]
+fn a_member_names_the_file_that_is_left_under_restored_ones() {
+    let site = Site::new();
+    let member = Member::start(&server_binary(), &[]);
+    let file = site.path("saved.db").display().to_string();
+    Tool::new(&binary("etcdctl"), &member.endpoint()).expect(&["snapshot", "save", &file]);
+    for name in ["old", "new"] {
+        let flags = format!("--data-dir {name} --initial-cluster-token {name}");
+        assert!(site.run(&format!("snapshot restore saved.db {flags}")).0);
+    }
+    let names = site.path("old/member/wal").read_dir().unwrap().flatten();
+    let mut names = names.map(|entry| entry.file_name().into_string().unwrap());
+    let left = names.find(|name| name.ends_with(".history")).unwrap();
+    let copied =
+        Command::new("cp").arg("-r").args([site.path("new/member"), site.path("old")]).status();
+    assert!(copied.unwrap().success());
+    let log = String::from_utf8(member_on(&site.path("old")).stderr).unwrap();
+    assert!(log.contains(&format!("{left} is left over")), "{log}");
+}
+
+#[tokio::test]
+async fn verify_reports_an_old_end_and_removes_what_a_killed_drill_has_left() {
+    let site = Site::new();
+    let (member, _) = site.start(None);
+    put(&member, &["a"]);
+    site.wait_for_revision(2).await;
+    drop(member);
+    let (succeeds, text) = site.run("backup verify backup --max-lag 1h");
+    assert!(succeeds && !text.contains("warn"), "{text}");
+    assert!(text.contains("restorable up to revision 2 of 20"), "{text}");
+    let (succeeds, text) = site.run("backup verify backup --max-lag 1ms");
+    assert!(!succeeds && text.contains(" ago, at 20"), "{text}");
+
+    let dirs = ["killed", "running"].map(|name| site.path(&format!("etcdutl-verify-{name}")));
+    for dir in &dirs {
+        std::fs::create_dir(dir).unwrap();
+        std::fs::write(dir.join("db"), "").unwrap();
+    }
+    let lock = std::fs::File::open(&dirs[1]).unwrap();
+    lock.lock().unwrap();
+    site.run("backup verify backup --restore");
+    assert_eq!(dirs.map(|dir| dir.exists()), [false, true]);
+}
