@@ -4,4 +4,5 @@ refuse-learner
 rehearse to=time copied=true
 damage-backup file=log by=missing
 damage-snapshot
+rewind from=backup to=newest with=first-attempt
 rewind from=backup to=before-delete with=empty-cluster

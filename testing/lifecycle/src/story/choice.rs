@@ -109,6 +109,7 @@ words! {
         OldMember = "old-member",
         OldWal = "old-wal",
         EmptyCluster = "empty-cluster",
+        FirstAttempt = "first-attempt",
         RestoredAlarm = "restored-alarm",
         RestoreOne = "restore-one",
         RollBackDisks = "roll-back-disks",

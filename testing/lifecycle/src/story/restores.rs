@@ -42,6 +42,8 @@ words! {
         OldWal = "old-wal",
         /// Before the restore, an empty cluster writes to the backup location.
         EmptyCluster = "empty-cluster",
+        /// An older state is restored first and writes to the backup location, but gets no writes.
+        FirstAttempt = "first-attempt",
         /// The restored state has the NOSPACE alarm.
         Nospace = "nospace",
     }
@@ -159,6 +161,7 @@ fn restores(rng: &mut Rng, setup: &Choices) -> Vec<Step> {
             Step::DamageBackup { file: BackupFile::Copy, by },
             Step::DamageBackup { file: pick(rng, BackupFile::ALL), by },
             Step::Rewind { from: Source::Backup, to, with: Mishap::EmptyCluster },
+            Step::Rewind { from: Source::Backup, to: Point::Newest, with: Mishap::FirstAttempt },
             Step::SecondCluster { from: pick(rng, Sibling::ALL) },
         ]);
     }

@@ -32,11 +32,11 @@ impl Run {
         if self.expected.total_bytes < HASHED_BYTES_MAX
             && programs::has_flag(&["backup", "verify"], "--restore")
         {
+            let has_max_lag = programs::has_flag(&["backup", "verify"], "--max-lag");
+            let flags = &["--restore", "--max-lag=1m"][..=usize::from(has_max_lag)];
             // It fails until the first hash is recorded.
             self.until(PATIENCE, async |run| {
-                run.verify_backup(&original, &goal.checkpoint.history, &["--restore"])
-                    .await?
-                    .expect()
+                run.verify_backup(&original, &goal.checkpoint.history, flags).await?.expect()
             })
             .await?;
         }

@@ -38,6 +38,8 @@ impl Run {
         let has_quorum = 2 * (voters.len() - 1) > self.slots(Host::has_vote).len();
         require(!is_late || has_quorum, "a quorum of full voters without one host")?;
         require(!is_late || to == Point::Revision, "a target that does not move")?;
+        let is_retry = with == Mishap::FirstAttempt;
+        require(!is_retry || (from, to) == (Source::Backup, Point::Newest), "the newest backup")?;
         self.cover(Choice::Rewind);
         let (goal, mut args) = Box::pin(self.prepare_source(from, to, with)).await?;
 
@@ -51,7 +53,11 @@ impl Run {
             self.hosts[slot].wipe();
         }
         if with == Mishap::EmptyCluster {
-            self.run_empty_cluster(odd).await?;
+            self.cover(Choice::EmptyCluster);
+            self.run_wrong_cluster(odd, None).await?;
+        } else if is_retry {
+            self.cover(Choice::FirstAttempt);
+            self.run_wrong_cluster(odd, Some(&goal.checkpoint)).await?;
         }
         let first: Vec<_> =
             voters.iter().copied().filter(|slot| !is_late || *slot != odd).collect();
@@ -160,11 +166,19 @@ impl Run {
         }
     }
 
-    /// Bootstraps a cluster on an empty host, and deletes it once it has a backup.
-    async fn run_empty_cluster(&mut self, slot: usize) -> Outcome {
-        self.cover(Choice::EmptyCluster);
+    /// Runs a cluster on an empty host, and deletes it once it has a backup. It is bootstrapped, or
+    /// restored from the revision before a checkpoint.
+    async fn run_wrong_cluster(&mut self, slot: usize, before: Option<&Checkpoint>) -> Outcome {
         let (known, bootstrap) = (self.backup_rows().await?, self.hosts[slot].bootstrap.clone());
         self.separate(slot, Affiliation::Main);
+        if let Some(Checkpoint { revision, history, .. }) = before {
+            let mut args = self.settings.backup.restore_args();
+            args.extend([
+                format!("--to-revision={}", revision - 1),
+                format!("--cluster={history}"),
+            ]);
+            self.create_data_dir(&args, slot, &[slot]).await?.expect()?;
+        }
         self.start(slot, State::Removed);
         self.until(PATIENCE, async |run| {
             run.expect_running(slot)?;
