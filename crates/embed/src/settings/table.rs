@@ -196,9 +196,9 @@ settings! {
     backup_url(text) = "backup-url";
     /// `--backup-key-file`: file with the backup's encryption key: 32 random bytes, raw, hex or base64; older keys may follow it.
     backup_key_file(path) = "backup-key-file";
-    /// `--backup-copy-interval`: interval between full copies of the database; the log is backed up continuously. Default: `6h`.
+    /// `--backup-copy-interval`: interval between full copies of the database; the log is backed up continuously; 0 = one copy after the other. Default: `6h`.
     backup_copy_interval(duration) = "backup-copy-interval";
-    /// `--backup-max-age`: retention period of the backup. Default: `168h`.
+    /// `--backup-max-age`: retention period of the backup; 0 = no limit. Default: `168h`.
     backup_max_age(duration) = "backup-max-age";
     /// `--backup-max-copies`: maximum number of full copies in the backup; 0 = as many as backup-max-age needs. Default: `0`.
     backup_max_copies(u64) = "backup-max-copies";
