@@ -127,7 +127,7 @@ impl World {
                 if restarts {
                     self.cluster().start(member);
                 }
-                // Only a lone member's jumps can age its copies.
+                // Only a single member's jumps can age its copies.
                 self.ledger.clock_jumps += u32::from(size == 1);
             }
             6 => self.suffer(|faults| faults.is_away = true).await,
@@ -210,7 +210,7 @@ impl World {
         assert!(end.is_end_confirmed && (0..45_000).contains(&lag_ms), "the end is old: {end:?}");
         let history = Some(own.plan.name());
         self.restore(&Moment::Newest, history).await.unwrap();
-        // A lone clock that was ahead shows this time twice.
+        // The clock of a single member shows this time twice if it was ahead.
         let restored = self.restore(&moment, history).await;
         let is_excused =
             self.ledger.clock_jumps > 0 || !self.ledger.has_time(&moment, &self.clusters);
