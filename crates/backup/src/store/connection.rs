@@ -43,7 +43,8 @@ impl Connection {
         self.objects.lock().0.clone()
     }
 
-    /// Makes a request. If the store refuses the credentials, it is repeated once with current ones.
+    /// Makes a request. A failure rebuilds the client for later requests. This request is repeated,
+    /// once, only if the store has refused the credentials.
     pub(super) async fn request<T, F: Future<Output = object_store::Result<T>>>(
         &self,
         request: impl Fn(Objects) -> F,

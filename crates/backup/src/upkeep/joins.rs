@@ -1,6 +1,6 @@
 //! Joins small objects of the log, and removes those whose entries are in another one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use retcd_mutants::{Mutant, is_on};
 
@@ -10,11 +10,11 @@ use crate::log::{Check, LogFile, LogReader};
 use crate::names::{CopyName, LogName};
 use crate::{Error, section};
 
-/// So many objects are joined to one, or more.
+/// The minimum number of objects that are joined.
 const JOINED_MIN: usize = 16;
 /// The newest objects stay, since the other members look for their names.
 const UNJOINED: usize = 12;
-/// The size of a joined object, at most about this.
+/// The approximate maximum size of a joined object.
 const JOINED_BYTES: u64 = 8 << 20;
 
 /// Objects that follow each other, and are encrypted with the same key.
@@ -26,7 +26,8 @@ struct Group {
 }
 
 impl<'a> Upkeep<'a> {
-    /// Such objects are left when a member stops in the middle of a join, or when two write.
+    /// Removes the objects whose entries are all in a larger one. They remain when a member stops
+    /// in the middle of a join, or when two members write.
     pub(super) async fn remove_covered(&mut self) -> Result<(), Error> {
         let history = self.catalog.history;
         let unusable = &self.findings.unusable_log;
@@ -41,7 +42,7 @@ impl<'a> Upkeep<'a> {
                     .await?;
             }
         }
-        let covered: std::collections::BTreeSet<_> = covered.into_values().flatten().collect();
+        let covered: BTreeSet<_> = covered.into_values().flatten().collect();
         self.catalog.log.retain(|object| !covered.contains(&object.name));
         Ok(())
     }
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_in_another_object_is_removed() {
+    fn an_object_within_another_one_is_covered() {
         let log = [object(1, 10, 1), object(3, 4, 1), object(5, 10, 1), object(10, 12, 1)];
         assert_eq!(covered(&log), [(log[0].name, vec![log[1].name, log[2].name])].into());
     }

@@ -75,7 +75,7 @@ impl Upkeep<'_> {
         if garbage.has_numbered_heads {
             result = result.and(head::remove_outdated(store, history).await);
         }
-        // Where nothing can be removed or space is short, a joined object would only add to the rest.
+        // If the store is full or refuses removals, a joined object would only take more space.
         match self.remove_covered().await {
             Ok(()) if !garbage.is_failing => result.and(self.join_runs().await),
             covered => result.and(covered),
@@ -130,10 +130,14 @@ impl Upkeep<'_> {
     /// cluster, or its original, may still write there, by whatever clock.
     async fn idle_time(&mut self, history: HistoryName) -> Result<Option<Duration>, Error> {
         let head = Head::read_newest_usable(self.store, self.keys, history).await?;
-        // A head with another key still changes.
-        let heads = self.store.list(&format!("{history}/head")).await?;
-        let changed_ms = heads.iter().map(|object| object.changed_ms).max().unwrap_or(0);
-        let (time_ms, now) = (head.map_or(changed_ms, |head| head.time_ms), Instant::now());
+        let time_ms = if let Some(head) = head {
+            head.time_ms
+        } else {
+            // A head with another key cannot be read, but its modification time still changes.
+            let heads = self.store.list(&format!("{history}/head")).await?;
+            heads.iter().map(|object| object.changed_ms).max().unwrap_or(0)
+        };
+        let now = Instant::now();
         let seen = self.findings.earlier_heads.entry(history).or_insert((time_ms, now));
         if seen.0 != time_ms {
             *seen = (time_ms, now);
@@ -178,7 +182,7 @@ impl Upkeep<'_> {
     }
 }
 
-/// Goes on after a copy that the store protects.
+/// Continues after a copy that the store refuses to remove, and returns the first error.
 async fn remove_copies(
     store: &Store,
     history: HistoryName,

@@ -8,17 +8,17 @@ use tokio::time::Instant;
 
 use crate::catalog::Copy;
 
-/// What is left of a copy whose writer has stopped is removed when it was seen for so long without a change.
+/// An incomplete copy is removed after it has been seen unchanged for this long.
 const INCOMPLETE_AGE: Duration = Duration::from_secs(60 * 60);
-/// More often than this no copies are expected.
+/// The lower limit of the copy interval in the calculation of ages.
 const COPY_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
 /// How much of the past is kept.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
-    /// Each moment of this time can be restored; zero for no limit.
+    /// The retention period; zero for no limit.
     pub age: Duration,
-    /// Copies of the database at most; 0 for any number.
+    /// The maximum number of copies of the database; 0 for no limit.
     pub copies: usize,
 }
 
@@ -28,18 +28,18 @@ impl Retention {
     }
 }
 
-/// What the upkeep goes by. No clock decides alone what is old: it may have been set by mistake.
+/// The inputs of retention. No clock decides alone what is old, since it may be wrong.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Policy {
     pub(crate) retention: Retention,
     /// Between two copies.
     pub(crate) copy_interval: Duration,
-    /// For so long this process has seen the present history.
+    /// How long this process has observed the current history.
     pub(crate) watched: Duration,
     pub(crate) now_ms: i64,
 }
 
-/// Copies without an end, and how long they have been as they are.
+/// Incomplete copies, and since when they have been unchanged.
 #[derive(Debug, Default)]
 pub(crate) struct Leftovers(BTreeMap<String, (i64, Instant)>);
 
@@ -56,8 +56,8 @@ impl Leftovers {
     }
 }
 
-/// For how long the backup was written after each copy: the time from copy to copy, but not more than was planned between two. So neither
-/// a clock that jumps nor a cluster that stands still makes anything old.
+/// The age of each copy: the sum of the intervals between the later copies, each limited to the
+/// configured interval. So a clock jump or a stopped cluster adds at most one interval.
 fn ages(copies: &[Copy], copy_interval: Duration) -> Vec<Duration> {
     let longest = copy_interval.max(COPY_INTERVAL_MIN);
     let mut age = Duration::ZERO;
