@@ -1873,7 +1873,7 @@ pub enum ConditionCode {
     Waiting = 11,
     /// The shadow's keys differ from a voter's.
     ShadowDiffers = 12,
-    /// The member could not start again, because it lacks its encryption key.
+    /// A restart of the member would fail, or would remove the other members.
     RestartWouldFail = 13,
     /// At most one voter has all data.
     OneCopy = 14,
@@ -1889,6 +1889,12 @@ pub enum ConditionCode {
     Replaced = 19,
     /// The member holds the cluster version, but could not return to etcd.
     RollbackClosed = 20,
+    /// A certificate or CA in use has less than 30 days and less than a quarter of its lifetime left.
+    CertificateExpiring = 21,
+    /// A certificate or CA in use has expired, or is not valid yet.
+    CertificateInvalid = 22,
+    /// The data exceeds the quota of a member, but the NOSPACE alarm is avoided.
+    QuotaExceeded = 23,
 }
 impl ConditionCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1918,6 +1924,9 @@ impl ConditionCode {
             Self::BackupFailing => "BACKUP_FAILING",
             Self::Replaced => "REPLACED",
             Self::RollbackClosed => "ROLLBACK_CLOSED",
+            Self::CertificateExpiring => "CERTIFICATE_EXPIRING",
+            Self::CertificateInvalid => "CERTIFICATE_INVALID",
+            Self::QuotaExceeded => "QUOTA_EXCEEDED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1944,6 +1953,9 @@ impl ConditionCode {
             "BACKUP_FAILING" => Some(Self::BackupFailing),
             "REPLACED" => Some(Self::Replaced),
             "ROLLBACK_CLOSED" => Some(Self::RollbackClosed),
+            "CERTIFICATE_EXPIRING" => Some(Self::CertificateExpiring),
+            "CERTIFICATE_INVALID" => Some(Self::CertificateInvalid),
+            "QUOTA_EXCEEDED" => Some(Self::QuotaExceeded),
             _ => None,
         }
     }
