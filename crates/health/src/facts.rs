@@ -53,6 +53,8 @@ pub struct Request {
     pub endpoints: Vec<String>,
     /// The members whose data the user has given up. IDs that are not listed are ignored.
     pub lost: Vec<u64>,
+    /// Whether hashes may pause large etcd members.
+    pub allows_large_hashes: bool,
     pub shell: Shell,
 }
 
@@ -115,6 +117,8 @@ pub struct MemberFacts {
     pub round_trips: BTreeMap<u64, f64>,
     /// Entries that were committed before the examination, and that it has not applied within the timeout.
     pub unapplied_entries: u64,
+    /// Its revision after a linearizable read, if possible one that began after the survey.
+    pub current_revision: i64,
     /// All digests of a cluster are comparable with each other.
     pub digest: Observed<Digest>,
 }
@@ -173,6 +177,16 @@ pub struct Chain {
     pub source: ChainSource,
     /// Validity periods in Unix time: the leaf's, then those of its CAs.
     pub periods: Observed<Vec<RangeInclusive<i64>>>,
+    pub issuer: Issuer,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Issuer {
+    /// The last period is that of a CA in `--cacert`.
+    Trusted,
+    /// The certificate has signed itself, as with automatic TLS.
+    Itself,
+    Unknown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -215,9 +229,11 @@ impl Facts {
         self.members.iter().any(|it| it.has(code))
     }
 
-    /// What hashing costs, if it would pause an etcd member for a second or more.
+    /// What hashing would cost, if it is left out because it would pause an etcd member for a
+    /// second or more.
     pub fn hash_cost(&self) -> Option<String> {
         let etcd = self.voters().filter(|it| !it.is_retcd && self.voters().count() > 1);
+        let etcd = etcd.filter(|_| !self.request.allows_large_hashes);
         let costs = etcd.filter_map(|it| {
             let bytes = it.status()?.db_size_in_use;
             let keys = it.metric("etcd_debugging_mvcc_keys_total").unwrap_or(0);
@@ -257,6 +273,26 @@ impl MemberFacts {
         self.seen.status.as_ref().ok()
     }
 
+    /// The revision in its status, or 0.
+    pub(crate) fn revision(&self) -> i64 {
+        self.status().and_then(|it| it.header).map_or(0, |it| it.revision)
+    }
+
+    /// Arbiters have no keys, learners serve no hashes, and shadows compare their data themselves.
+    pub(crate) fn can_hash(&self) -> bool {
+        matches!(self.kind, Kind::Voter | Kind::Observer)
+    }
+
+    /// A retcd member reports these. Those of other members are on their command line, if at all.
+    pub(crate) fn host_settings(&self) -> Option<&HostSettings> {
+        self.host.as_ref().or_else(|| self.seen.settings.as_ref().ok()?.host())
+    }
+
+    /// Whether its command line enables a boolean flag.
+    pub(crate) fn has_flag(&self, flag: &str) -> bool {
+        self.setting(flag).is_some_and(|value| value.starts_with(['1', 't', 'T']))
+    }
+
     pub fn metric(&self, name: &str) -> Option<i64> {
         self.seen.metrics.as_ref().ok()?.integer(name)
     }
@@ -272,8 +308,8 @@ impl MemberFacts {
     /// For a member without a report: whether its URLs or flags show that it has no peer mTLS.
     pub fn shows_open_peer_port(&self) -> bool {
         let is_plain = |url: &String| url.to_ascii_lowercase().starts_with("http://");
-        let is_automatic = self.setting("peer-auto-tls") == Some("true")
-            && self.setting("peer-cert-file").is_none();
+        let is_automatic =
+            self.has_flag("peer-auto-tls") && self.setting("peer-cert-file").is_none();
         self.has_open_peer_port.is_none()
             && (is_automatic || self.member.peer_ur_ls.iter().any(is_plain))
     }

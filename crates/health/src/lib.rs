@@ -42,8 +42,9 @@ pub use self::verdict::{Level, Verdict};
 
 /// Judges a cluster by its facts.
 pub fn examine(facts: &facts::Facts) -> Report {
-    let verdict = Verdict::of(facts);
+    let mut verdict = Verdict::of(facts);
     let mut checks = rules::run(facts, &verdict);
+    verdict.follow(facts, &checks);
     let plan = plan::make(facts, &verdict, &mut checks);
     Report { verdict, checks, plan, notices: rules::notices(facts) }
 }

@@ -4,7 +4,7 @@
 use retcd_api::etcdserverpb::{Member, MemberListResponse};
 use retcd_api::retcdpb::{ConditionsResponse, MemberConditions, VoterState};
 
-use crate::condition;
+use crate::condition::{self, Code};
 use crate::facts::{
     Facts, Kind, Liveness, MemberFacts, Missing, Observation, Observed, Request, configuration,
 };
@@ -92,6 +92,7 @@ pub fn merge(request: Request, responses: &[Response], earlier: Option<&Facts>) 
     }
     facts.members = members.iter().map(|member| describe(member, &own, responses)).collect();
     facts.members.sort_by(|a, b| a.name.cmp(&b.name));
+    facts.members.iter_mut().filter(|_| members.len() > 1).for_each(add_restart_obstacle);
 
     let leader = facts.leader().map(MemberFacts::id);
     let reports = own.iter().flat_map(|it| it.states()).filter(|it| id_of(it) == leader);
@@ -171,9 +172,10 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
         let other = || format!("another member answers at {}", tried.seen.endpoint);
         Err(tried.silence().cloned().unwrap_or_else(other))
     });
-    // A process that has left the cluster may still answer at the member's peer URL.
+    // A member that has left the cluster may still answer its peers under its old ID.
     let is_foreign = |response: &Response| !own.iter().any(|it| std::ptr::eq(*it, response));
-    let is_taken = direct.is_none() && all.iter().any(|it| it.is_at(member) && is_foreign(it));
+    let is_taken =
+        direct.is_none() && all.iter().any(|it| it.member_id == Some(member.id) && is_foreign(it));
     let states = direct.iter().chain(own).flat_map(|it| it.states());
     let states: Vec<_> = states.filter(|it| id_of(it) == Some(member.id) && !is_taken).collect();
     let state = states.iter().find(|it| it.status.is_some());
@@ -215,8 +217,23 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
         peer_errors: failed.filter_map(|it| Some((id_of(it)?, it.error.clone()))).collect(),
         round_trips: trips.map(|trip| (trip.member, trip.seconds)).collect(),
         unapplied_entries: 0,
+        current_revision: seen
+            .status
+            .as_ref()
+            .ok()
+            .and_then(|it| it.header)
+            .map_or(0, |it| it.revision),
         digest: Err(Missing::because("--no-hashes is set")),
         seen,
+    }
+}
+
+/// etcd and earlier releases do not report this obstacle, but their command line shows it.
+fn add_restart_obstacle(member: &mut MemberFacts) {
+    let is_missing = member.has_flag("force-new-cluster") && !member.has(Code::RestartWouldFail);
+    if is_missing && let Ok(conditions) = &mut member.conditions {
+        let evidence = "--force-new-cluster is set, so a restart would remove all other members";
+        conditions.push(condition::new(Code::RestartWouldFail, evidence));
     }
 }
 
@@ -261,9 +278,6 @@ fn reached_peers(
 fn liveness(member: &MemberFacts, facts: &Facts, earlier: Option<&Facts>) -> Liveness {
     if member.is_up() {
         return Liveness::Up;
-    }
-    if facts.has_left(member) {
-        return Liveness::Down;
     }
     // etcd reports its connection to a hanging member as active, so that proves nothing.
     let peers = facts.members.iter().filter_map(|it| it.reached_peers.as_ref().ok());

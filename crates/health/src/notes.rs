@@ -72,7 +72,7 @@ pub fn impaired(facts: &Facts) -> Vec<String> {
         let error = from.peer_errors.get(&to.id()).map(String::as_str);
         let is_broken = from.is_voter() && to.is_voter() && from.reaches(to) == Some(false);
         if let Some(error) = error.or_else(|| is_broken.then_some("no connection")) {
-            notes.push(format!("{} cannot reach {} at its peer URL: {error}", from.name, to.name));
+            notes.push(format!("{}: {error}", from.cannot_reach(to)));
         }
     }
     if facts.lacks_quorum() {

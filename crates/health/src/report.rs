@@ -23,6 +23,11 @@ const TRANSIENT: [&str; 8] = [
     "reads-fail",
 ];
 
+/// The findings that a restart does not make worse, and that may need one. All others forbid it.
+const HARMLESS_TO_RESTARTS: &str = "backup-stale ca-not-loaded certificate-expiring clock-skew \
+    compaction-missing downgrade-pending fragmented member-not-started mixed-versions \
+    peer-port-open quota-nearly-full rollback-closed slow-disk slow-link two-voters version-not-held";
+
 #[derive(Debug)]
 pub struct Report {
     pub verdict: Verdict,
@@ -178,6 +183,10 @@ impl Check {
 }
 
 impl Finding {
+    pub(crate) fn allows_restart(&self) -> bool {
+        HARMLESS_TO_RESTARTS.split(' ').any(|id| id == self.id)
+    }
+
     pub(crate) fn about(&mut self, member: &MemberFacts) -> &mut Self {
         self.member = Some(member.hex_id());
         self

@@ -58,39 +58,10 @@ impl Facts {
         self.state(member) == State::Works
     }
 
-    pub(crate) fn has_unknown_voter(&self) -> bool {
-        self.voters().any(|it| matches!(self.state(it), State::Unknown(_)))
-    }
-
-    /// Whether another cluster answers at the member's client URL.
-    pub(crate) fn has_left(&self, member: &MemberFacts) -> bool {
-        let is_foreign =
-            |url: &String| self.foreign_endpoints.iter().any(|(it, _)| crate::is_same(url, it));
-        member.seen.endpoint.is_empty() && member.member.client_ur_ls.iter().any(is_foreign)
-    }
-
-    /// Whether the hosts run two clusters, and the operator has not yet chosen one. The examined
-    /// cluster may itself be the part that has left, and then it does not list the others.
-    pub(crate) fn is_split(&self) -> bool {
-        self.foreign_endpoints.iter().any(|(endpoint, cluster_id)| {
-            let is_at = |it: &&MemberFacts| {
-                it.member.client_ur_ls.iter().any(|url| crate::is_same(url, endpoint))
-            };
-            match self.members.iter().find(is_at) {
-                Some(member) => self.has_left(member) && !self.is_lost(member),
-                None => self.cluster_id == Some(*cluster_id),
-            }
-        })
-    }
-
+    /// A member that a self-repair has added on a lost host is lost too, unless it runs.
     pub(crate) fn is_lost(&self, member: &MemberFacts) -> bool {
         let mut lost = self.request.lost.iter().filter_map(|id| self.member(*id));
-        lost.any(|it| it.id() == member.id() || it.shares_host_with(member))
-    }
-
-    /// The member that is taking this one's place, in a self-repair or with `--join`.
-    pub(crate) fn successor_of(&self, member: &MemberFacts) -> Option<&MemberFacts> {
-        self.members.iter().find(|it| it.shares_host_with(member) && it.liveness != Liveness::Down)
+        lost.any(|it| it.id() == member.id() || it.shares_host_with(member) && !member.is_up())
     }
 
     /// The leader of the highest term that has one.
@@ -140,9 +111,10 @@ impl Facts {
         HashComparison::of(&hashes.collect::<Vec<_>>())
     }
 
-    /// The voters that work, but whose hash was requested in vain.
-    pub(crate) fn unhashed_voters(&self) -> Vec<&MemberFacts> {
-        let mut working: Vec<_> = self.full_voters().filter(|it| self.works(it)).collect();
+    /// The members that work, but whose hash was requested in vain.
+    pub(crate) fn unhashed(&self) -> Vec<&MemberFacts> {
+        let mut working: Vec<_> =
+            self.members.iter().filter(|it| it.can_hash() && self.works(it)).collect();
         let is_requested = self.request.scope == Scope::Data && working.len() > 1;
         working.retain(|it| is_requested && it.digest.is_err());
         working
@@ -184,12 +156,15 @@ impl MemberFacts {
     pub(crate) fn is_damaged(&self) -> bool {
         self.has(Code::FilesDamaged) || self.has(Code::EntriesLost)
     }
-}
 
-/// Whether these members are known to have the same data.
-pub(crate) fn have_equal_data(members: &[&MemberFacts]) -> bool {
-    members.windows(2).all(|pair| match (&pair[0].digest, &pair[1].digest) {
-        (Ok(a), Ok(b)) => a.matches(b) == Ok(true),
-        _ => false,
-    })
+    /// Describes a broken link. etcd does not report which side fails to connect.
+    pub(crate) fn cannot_reach(&self, other: &MemberFacts) -> String {
+        if self.is_retcd {
+            return format!("{} cannot reach {} at its peer URL", self.name, other.name);
+        }
+        format!(
+            "{} reports a broken connection with {}, in either direction",
+            self.name, other.name
+        )
+    }
 }

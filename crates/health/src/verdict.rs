@@ -5,6 +5,7 @@ use serde::Serialize;
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, Liveness, MemberFacts, Scope, names};
 use crate::hash_comparison::HashComparison;
+use crate::report::{Check, Severity};
 use crate::state::State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -78,6 +79,22 @@ impl Verdict {
         verdict
     }
 
+    /// Withdraws the permission to restart if a finding speaks against it, and lists what the
+    /// permission does not cover.
+    pub(crate) fn follow(&mut self, facts: &Facts, checks: &[Check]) {
+        let mut findings = checks.iter().flat_map(|it| &it.findings);
+        self.may_restart &=
+            findings.all(|it| it.allows_restart() && it.severity < Severity::Critical);
+        let silent = names(
+            facts.members.iter().filter(|it| it.status().is_some() && !it.reports_obstacles()),
+        );
+        if !silent.is_empty() && facts.request.scope != Scope::Service {
+            self.unknown.push(format!(
+                "the variables, files and loaded CAs of {silent} (their release does not report them)"
+            ));
+        }
+    }
+
     /// Why a rolling restart must not continue, given that every client URL has passed a health
     /// check. That check is evidence enough for its voter, as with etcd's etcdctl.
     pub fn objection(&self, facts: &Facts) -> Option<String> {
@@ -97,7 +114,7 @@ impl Verdict {
         let stuck = names(facts.members.iter().filter(|it| it.has(Code::RestartWouldFail)));
         match self.spare {
             _ if facts.members.is_empty() => "No member answers".to_owned(),
-            _ if !stuck.is_empty() => format!("Do not restart {stuck}: the restart would fail"),
+            _ if !stuck.is_empty() => format!("Do not restart {stuck}: the restart is not safe"),
             _ if facts.reports(Code::OneCopy) => "Only one copy of the data is left".to_owned(),
             0 if !self.unknown.is_empty() && !is_at_limit => {
                 "It is unknown whether a member may fail".to_owned()
@@ -150,24 +167,24 @@ fn inconsistency(facts: &Facts) -> Option<&'static str> {
 fn problems(facts: &Facts) -> Vec<String> {
     let foreign = facts.foreign_endpoints.iter();
     let foreign = foreign.map(|(endpoint, _)| format!("{endpoint} belongs to another cluster"));
-    let failed = facts.voters().filter_map(|it| match facts.state(it) {
-        State::Failed(problem) => Some(format!("{} {problem}", it.name)),
-        State::Works | State::Unknown(_) => None,
-    });
-    foreign.chain(failed).chain(evidence(facts, Code::RestartWouldFail)).collect()
+    let failed = facts.voters().filter_map(|it| failure(facts, it));
+    let obstacles =
+        [Code::RestartWouldFail, Code::CertificateInvalid].map(|it| evidence(facts, it));
+    foreign.chain(failed).chain(obstacles.into_iter().flatten()).collect()
 }
 
 fn warnings(facts: &Facts) -> Vec<String> {
     let others = facts.members.iter().filter(|it| !it.is_voter() && !it.member.name.is_empty());
-    let failed = others.filter_map(|it| match facts.state(it) {
-        State::Failed(problem) => Some(format!("{} {problem}", it.name)),
-        State::Works | State::Unknown(_) => None,
-    });
-    let links = facts.broken_links().into_iter();
-    let links = links.map(|[from, to]| format!("{} cannot reach {}", from.name, to.name));
+    let failed = others.filter_map(|it| failure(facts, it));
+    let links = facts.broken_links().into_iter().map(|[from, to]| from.cannot_reach(to));
     let silent = facts.silent_endpoints.iter().filter(|_| !facts.members.is_empty());
     let silent = silent.map(|(_, cause)| cause.clone());
     failed.chain(links).chain(silent).chain(evidence(facts, Code::ForeignCalls)).collect()
+}
+
+fn failure(facts: &Facts, member: &MemberFacts) -> Option<String> {
+    let State::Failed(problem) = facts.state(member) else { return None };
+    Some(format!("{} {problem}", member.name))
 }
 
 fn evidence(facts: &Facts, code: Code) -> impl Iterator<Item = String> {
@@ -191,25 +208,21 @@ fn unknown(facts: &Facts) -> Vec<String> {
             (State::Works | State::Failed(_), _) => {}
         }
     }
-    for voter in facts.unhashed_voters() {
-        let gap = voter.digest.as_ref().err();
-        gaps.extend(gap.map(|gap| format!("the hash of {} ({gap})", voter.name)));
-    }
+    gaps.extend(facts.unhashed().into_iter().filter(|it| it.is_voter()).filter_map(unknown_hash));
     gaps
 }
 
-/// These gaps do not affect the quorum. Learners serve no reads and no hashes.
+/// These gaps do not affect the quorum.
 fn unknown_of_non_voters(facts: &Facts) -> impl Iterator<Item = String> {
-    let others = facts.members.iter().filter(|it| !it.is_voter());
-    others.filter(|it| !matches!(facts.state(it), State::Failed(_))).filter_map(|it| {
-        let is_observer = it.kind == Kind::Observer;
-        let (subject, gap) = match (&it.conditions, &it.digest) {
-            (Err(gap), _) => ("state", gap),
-            (_, Err(gap)) if is_observer && facts.request.scope == Scope::Data => ("hash", gap),
-            _ => return None,
-        };
-        Some(format!("the {subject} of {} ({gap})", it.name))
+    let others = facts.members.iter().filter(|it| !it.is_voter() && failure(facts, it).is_none());
+    others.filter_map(|it| match &it.conditions {
+        Err(gap) => Some(format!("the state of {} ({gap})", it.name)),
+        Ok(_) => unknown_hash(it).filter(|_| it.can_hash() && facts.request.scope == Scope::Data),
     })
+}
+
+fn unknown_hash(member: &MemberFacts) -> Option<String> {
+    Some(format!("the hash of {} ({})", member.name, member.digest.as_ref().err()?))
 }
 
 /// Any voter may have to be the next leader, so the one with the fewest links decides.

@@ -93,7 +93,7 @@ pub(super) fn are_valid(chain: &[&Certificate]) -> bool {
     for (index, certificate) in signed.iter().enumerate().rev() {
         let rules = &certificate.extensions.policies;
         let is_last = index == 0;
-        let is_self_issued = certificate.issuer == certificate.subject;
+        let is_self_issued = certificate.is_self_issued();
         left = following(&left, rules, any > 0 || (!is_last && is_self_issued));
         if is_last {
             break;

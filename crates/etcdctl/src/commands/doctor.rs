@@ -64,13 +64,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     for id in lost.iter().filter(|id| facts.member(**id).is_none()) {
         eprintln!("Warning: --lost {id:x} is ignored: no known member has this ID");
     }
+    facts.request.allows_large_hashes = flags.bool("hash-large");
     if !flags.bool("no-hashes") {
-        session.block_on(doctor::add_hashes(
-            connector,
-            &mut facts,
-            hash_timeout,
-            flags.bool("hash-large"),
-        ));
+        session.block_on(doctor::add_hashes(connector, &mut facts, hash_timeout));
     }
     facts.login_error = login_error.map(|error| error.message().into_owned());
 

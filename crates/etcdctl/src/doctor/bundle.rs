@@ -137,7 +137,7 @@ fn redact(value: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use retcd_api::etcdserverpb::MemberListResponse;
-    use retcd_health::facts::{Chain, ChainSource, Missing, Request};
+    use retcd_health::facts::{Chain, ChainSource, Issuer, Missing, Request};
     use retcd_health::{Response, Settings, condition, examine, merge};
 
     use super::*;
@@ -156,7 +156,7 @@ mod tests {
         let codes = (0..).map_while(|code| condition::Code::try_from(code).ok());
         facts.members[0].conditions = Ok(codes.map(|it| condition::new(it, "SECRET")).collect());
         let source = ChainSource::PeerUrl("https://b:1?token=SECRET".into());
-        facts.chains.push(Chain { source, periods: Ok(Vec::new()) });
+        facts.chains.push(Chain { source, periods: Ok(Vec::new()), issuer: Issuer::Unknown });
         let bundle = bundle(&facts, &examine(&facts)).to_string();
         assert!(bundle.contains("backup-stale") && !bundle.contains("SECRET"), "{bundle}");
     }

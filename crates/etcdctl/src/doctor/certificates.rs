@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use retcd_api::certificates::{Authorities, Certificate, provider};
-use retcd_health::facts::{Chain, ChainSource, Facts, Missing};
+use retcd_health::facts::{Chain, ChainSource, Facts, Issuer, Missing};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::connector::Connector;
@@ -40,19 +40,19 @@ pub(super) async fn collect(connector: &Connector, facts: &Facts) -> Vec<Chain> 
         sources.insert(ChainSource::Own);
     }
     join_all(sources.into_iter().map(async |source| {
-        let periods =
-            match tokio::time::timeout(time_limit(connector), read(&connector.security, &source))
-                .await
-            {
-                Ok(periods) => periods.map_err(|error| Missing::Other(error.to_string())),
-                Err(_) => Err(Missing::because("no TLS handshake in time")),
-            };
-        Chain { source, periods }
+        let read = tokio::time::timeout(time_limit(connector), read(&connector.security, &source));
+        let read = read.await.unwrap_or_else(|_| Err(io::Error::other("no TLS handshake in time")));
+        let issuer = read.as_ref().map_or(Issuer::Unknown, |(_, issuer)| *issuer);
+        let periods = read.map(|it| it.0).map_err(|error| Missing::Other(error.to_string()));
+        Chain { source, periods, issuer }
     }))
     .await
 }
 
-async fn read(security: &Security, source: &ChainSource) -> io::Result<Vec<RangeInclusive<i64>>> {
+async fn read(
+    security: &Security,
+    source: &ChainSource,
+) -> io::Result<(Vec<RangeInclusive<i64>>, Issuer)> {
     let (chain, name) = match source {
         ChainSource::Own => (read_certificates(&security.cert)?, None),
         ChainSource::ClientUrl(url) | ChainSource::PeerUrl(url) => {
@@ -73,10 +73,13 @@ async fn read(security: &Security, source: &ChainSource) -> io::Result<Vec<Range
     let authorities = read_certificates(&security.authorities).unwrap_or_default();
     let issuers =
         authorities.into_iter().filter_map(|ca| issuer_period(ca, &chain, name.as_deref(), start));
-    let issuer =
-        issuers.max_by_key(|period| *period.end()).filter(|period| !periods.contains(period));
-    periods.extend(issuer);
-    Ok(periods)
+    if let Some(issuer) = issuers.max_by_key(|period| *period.end()) {
+        periods.extend(Some(issuer).filter(|it| periods.last() != Some(it)));
+        return Ok((periods, Issuer::Trusted));
+    }
+    let leaf = chain.first().and_then(|der| Certificate::read(der));
+    let is_self_issued = leaf.is_some_and(|it| it.is_self_issued());
+    Ok((periods, if is_self_issued { Issuer::Itself } else { Issuer::Unknown }))
 }
 
 /// The validity period of a CA, if it has issued a chain that is valid from `start` on. Both may have expired.

@@ -22,18 +22,13 @@ struct Participant<'a> {
     client: Client,
 }
 
-/// Sets the digest of each member. Large etcd members hash only with `allows_large`.
-pub(crate) async fn add_hashes(
-    connector: &Connector,
-    facts: &mut Facts,
-    limit: Duration,
-    allows_large: bool,
-) {
-    if let Some(cost) = facts.hash_cost().filter(|_| !allows_large) {
-        let reason = Missing::Other(format!("{cost}; pass --hash-large to accept that"));
+/// Sets the digest of each member.
+pub(crate) async fn add_hashes(connector: &Connector, facts: &mut Facts, limit: Duration) {
+    facts.request.scope = Scope::Data;
+    if facts.hash_cost().is_some() {
+        let reason = Missing::because("large etcd members hash only with --hash-large");
         return facts.members.iter_mut().for_each(|member| member.digest = Err(reason.clone()));
     }
-    facts.request.scope = Scope::Data;
     let has_quorum = facts.has_quorum();
     let mut all = Vec::new();
     for member in &mut facts.members {

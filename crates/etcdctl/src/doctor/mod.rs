@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use retcd_api::etcdserverpb::AuthStatusRequest;
+use retcd_client::Consistency;
 use retcd_health::facts::{Facts, MemberFacts, Missing, Scope};
 use tokio::time::{sleep, timeout};
 
@@ -35,6 +36,8 @@ pub(crate) async fn collect(connector: &Connector, lost: &[u64]) -> Facts {
     let current = facts.members.iter().filter(|it| it.serves_reads());
     let committed = current.filter_map(|it| Some(it.status()?.raft_index)).min().unwrap_or(0);
     join_all(facts.members.iter_mut().map(|it| measure_lag(connector, it, committed))).await;
+    let serving = facts.members.iter_mut().filter(|it| it.serves_reads());
+    join_all(serving.map(|it| confirm_revision(connector, it))).await;
     facts.chains = certificates::collect(connector, &facts).await;
     facts.has_authentication = has_authentication(connector, &facts).await;
     facts
@@ -60,6 +63,18 @@ async fn has_authentication(connector: &Connector, facts: &Facts) -> bool {
     match async { client?.auth_status(AuthStatusRequest {}).await }.await {
         Ok(status) => status.enabled,
         Err(error) => Denial::of(&error).is_some(),
+    }
+}
+
+/// After this read, the member has each revision of its cluster that the survey has seen anywhere.
+async fn confirm_revision(connector: &Connector, member: &mut MemberFacts) {
+    let client = endpoint::client(connector, &member.seen.endpoint, connector.command_timeout);
+    if let Ok(client) = client
+        && client.members(Consistency::Linearizable).await.is_ok()
+        && let Some(header) = client.status().await.ok().and_then(|it| it.header)
+        && header.member_id == member.id()
+    {
+        member.current_revision = header.revision;
     }
 }
 

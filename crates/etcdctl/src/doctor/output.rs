@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use retcd_health::facts::Facts;
-use retcd_health::{Finding, Level, Report, Risk, Severity, Step};
+use retcd_health::{Finding, Level, Report, Severity, Step};
 
 use crate::columns::wrap;
 use crate::print::color::{Line, Style};
@@ -38,6 +38,10 @@ pub(crate) fn text(facts: &Facts, report: &Report, columns: Option<usize>) -> Ve
     // A pipe gets a line for each member, as in earlier releases.
     let merged = facts.members.iter().filter(|_| columns.is_some());
     page.skipped(report, &merged.map(|it| it.name.as_str()).collect::<Vec<_>>());
+    // With another verdict, the findings and the skipped checks name the gaps.
+    for gap in report.verdict.unknown.iter().filter(|_| report.verdict.level == Level::Healthy) {
+        page.add(Style::Remark, 0, &format!("Unknown: {gap}"));
+    }
     page.checks(report);
     page.lines
 }
@@ -84,11 +88,7 @@ impl Page {
         }
         self.add(Style::Heading, 0, &heading);
         for (number, step) in (1..).zip(plan) {
-            let (style, warning) = match step.risk {
-                Risk::None | Risk::Destructive => (Style::Plain, ""),
-                Risk::DataLoss => (Style::Critical, "MAY LOSE WRITES. "),
-            };
-            self.add(style, 2, &format!("{number}. {warning}{}", step.sentence()));
+            self.add(Style::Plain, 2, &format!("{number}. {}", step.sentence()));
             let commands = step.commands.iter();
             self.lines.extend(commands.map(|it| Line::spaces(4).and(Line::new(Style::Prefix, it))));
         }

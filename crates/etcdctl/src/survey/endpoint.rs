@@ -27,7 +27,7 @@ pub(crate) struct Questions {
     pub(crate) timeout: Duration,
     /// The states of the other members, for which it connects to each of them.
     pub(crate) peers: bool,
-    /// Without this, only members that report no conditions are asked for their metrics.
+    /// Without these, only members that report no conditions are asked for metrics and settings.
     pub(crate) metrics: bool,
     pub(crate) settings: bool,
 }
@@ -128,18 +128,25 @@ async fn ask_once(
         };
         (status, read)
     };
-    let view_and_metrics = async {
-        let (view, metrics) =
-            tokio::join!(view(&client, questions), page("/metrics", questions.metrics));
+    let view_and_pages = async {
+        let pages = async |metrics, vars| {
+            tokio::join!(page("/metrics", metrics), page("/debug/vars", vars))
+        };
+        let (view, (metrics, vars)) =
+            tokio::join!(view(&client, questions), pages(questions.metrics, questions.settings));
         let is_needed =
             view.as_ref().map_or_else(|it| it.rpc().is_some(), |it| it.0.members.is_empty());
-        (view, if is_needed && !questions.metrics { page("/metrics", true).await } else { metrics })
+        let late = pages(is_needed && !questions.metrics, is_needed && !questions.settings).await;
+        (
+            view,
+            if questions.metrics { metrics } else { late.0 },
+            if questions.settings { vars } else { late.1 },
+        )
     };
-    let ((status, read), local_list, (view, metrics), vars) = tokio::join!(
+    let ((status, read), local_list, (view, metrics, vars)) = tokio::join!(
         status_and_read,
         async { known_list(&client).await.inspect(|list| on_list(list.clone())) },
-        view_and_metrics,
-        page("/debug/vars", questions.settings),
+        view_and_pages,
     );
     let serves_reads = match &read {
         Ok(_) => Ok(true),

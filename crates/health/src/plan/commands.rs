@@ -18,9 +18,10 @@ impl Facts {
     }
 
     pub(crate) fn best_endpoint(&self) -> &str {
-        let best = self
-            .with_keys()
-            .min_by_key(|it| (!self.works(it), !it.serves_reads(), !it.is_voter(), !it.is_up()));
+        // Another process may answer at the client URL of a member that only its peers have heard.
+        let best = self.with_keys().min_by_key(|it| {
+            (it.seen.endpoint.is_empty(), !self.works(it), !it.serves_reads(), !it.is_voter())
+        });
         best.map_or("", MemberFacts::endpoint)
     }
 
@@ -44,7 +45,7 @@ impl Facts {
         if !lost.is_empty() {
             words.extend(["--lost", &lost]);
         }
-        if self.request.scope == Scope::Data && self.hash_cost().is_some() && flags.is_empty() {
+        if self.request.allows_large_hashes && flags.is_empty() {
             words.push("--hash-large");
         }
         // A given endpoint may be down, or may not belong to this cluster.

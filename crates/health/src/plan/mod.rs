@@ -1,17 +1,17 @@
 //! The plan: one ordered list of steps for all findings.
 //!
-//! 1. Restore encryption keys, choose between two clusters, repair hosts and start members.
-//! 2. `data.rs`: replace members or rebuild the cluster, by the steps of `replacement.rs`.
-//! 3. `space.rs`: compact, defragment and disarm.
+//! 1. Remove the obstacles to restarts, repair hosts and start members.
+//! 2. `replacement.rs`: replace members, and disarm CORRUPT.
+//! 3. `space.rs`: compact, defragment, and disarm NOSPACE.
 //! 4. Maintenance that needs a healthy cluster.
 //!
-//! A stage whose preconditions are not proved is left out; the last step examines the cluster
-//! again. A member that does not answer is never assumed to have lost its data. The operator
-//! declares that with `--lost`.
+//! Only stages 2 and 3 destroy anything, and `precondition.rs` guards both. The last step examines
+//! the cluster again. A member that does not answer is never assumed to have lost its data. The
+//! operator declares that with `--lost`. There is no plan for a lost quorum or for two clusters.
 
 mod commands;
-mod data;
 mod host;
+mod precondition;
 mod replacement;
 mod space;
 mod start;
@@ -19,14 +19,15 @@ mod step;
 
 pub use self::step::{Action, Risk, Step};
 use crate::facts::{Facts, MemberFacts, Scope};
+use crate::notes::REPLACED_CLUSTER_ADVICE;
 use crate::report::{Check, Finding, Fix};
 use crate::verdict::{Level, Verdict};
 
 /// What a finding needs. The planner decides whether that is safe, and when.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Remedy {
-    /// The member's encryption key must be put back.
-    Key(u64),
+    /// The member must not stop before an obstacle to its restart is removed.
+    Restart(u64),
     /// The operator must choose one of several clusters.
     OneCluster,
     /// A step that is safe in any state.
@@ -56,7 +57,7 @@ impl Remedy {
 
     fn stage(&self) -> u8 {
         match self {
-            Remedy::Key(_) => 0,
+            Remedy::Restart(_) => 0,
             Remedy::OneCluster => 1,
             Remedy::Now(_) => 2,
             Remedy::Start(_) => 3,
@@ -79,21 +80,25 @@ pub(crate) fn make(facts: &Facts, verdict: &Verdict, checks: &mut [Check]) -> Ve
     let space = space::steps(facts, findings.iter().map(|it| &it.remedy));
     let mut plan = Vec::from_iter(facts.request.shell.secret_flag.map(login));
     let first = plan.len();
-    // Once reconnected, a member that has run with --force-new-cluster stops all others.
-    let is_split = facts.is_split();
+    let is_healthy =
+        verdict.level == Level::Healthy && findings.iter().all(|it| it.allows_restart());
+    let needs_hashes =
+        findings.iter().any(|it| matches!(it.remedy, Remedy::Data | Remedy::Space { .. }));
     for finding in findings {
+        let of = |id: &u64, steps: fn(&Facts, &MemberFacts) -> Vec<Step>| {
+            facts.member(*id).map_or_else(Vec::new, |it| steps(facts, it))
+        };
         let steps = match &finding.remedy {
-            Remedy::Key(id) => facts.member(*id).map_or_else(Vec::new, |it| restore_key(facts, it)),
-            Remedy::OneCluster => data::choose_cluster(facts),
-            Remedy::Now(step) if is_split && step.action == Action::Repair => Vec::new(),
+            Remedy::Restart(id) => of(id, remove_obstacle),
+            Remedy::OneCluster => vec![choose_cluster(facts)],
+            // Even a repair or a start may let one cluster stop the other, or revive an old one.
+            _ if !facts.foreign_endpoints.is_empty() => Vec::new(),
             Remedy::Now(step) => vec![step.clone()],
-            Remedy::Start(id) => {
-                facts.member(*id).map_or_else(Vec::new, |it| start::steps(facts, it))
-            }
-            Remedy::Data => data::steps(facts),
+            Remedy::Data | Remedy::Space { .. } if facts.list.is_none() => Vec::new(),
+            Remedy::Start(id) => of(id, start::steps),
+            Remedy::Data => replacement::steps(facts),
             Remedy::Space { .. } => space.clone(),
-            Remedy::WhenHealthy(step) if verdict.level == Level::Healthy => vec![step.clone()],
-            Remedy::WhenHealthy(_) => Vec::new(),
+            Remedy::WhenHealthy(step) => Vec::from_iter(is_healthy.then(|| step.clone())),
             Remedy::WholePlan => plan[first..].to_vec(),
         };
         let numbers = steps.iter().map(|step| {
@@ -104,10 +109,8 @@ pub(crate) fn make(facts: &Facts, verdict: &Verdict, checks: &mut [Check]) -> Ve
         finding.steps = numbers.collect();
         finding.fix = fix(&steps);
     }
-    // A replacement needs the hashes.
-    let has_no_hashes = facts.request.scope == Scope::Members && facts.request.lost.is_empty();
-    let flags: &[&str] =
-        if has_no_hashes && verdict.level == Level::Healthy { &["--no-hashes"] } else { &[] };
+    let has_no_hashes = facts.request.scope == Scope::Members && !needs_hashes;
+    let flags: &[&str] = if has_no_hashes { &["--no-hashes"] } else { &[] };
     let text = "Examine the cluster again. The next plan may have further steps.";
     plan.push(Step::new(Action::Examine, text, [facts.doctor(flags, None)]));
     plan
@@ -119,19 +122,32 @@ fn login(flag: &str) -> Step {
     Step::new(Action::Login, text, ["IFS= read -rs secret".to_owned()])
 }
 
-fn restore_key(facts: &Facts, member: &MemberFacts) -> Vec<Step> {
+fn remove_obstacle(facts: &Facts, member: &MemberFacts) -> Vec<Step> {
     if facts.is_lost(member) {
         return Vec::new();
     }
-    let text = "Put the member's previous encryption key back into the key file, or repair \
-                the key command. Do not stop the member before that. If the key is gone for good, \
-                replace one member at a time with `doctor --lost ID`, or without a quorum restore \
-                the snapshot.";
+    let text = "Correct the file, key or setting that the finding names, and do not stop the member \
+                before that. A flag or variable is still reported after its removal: restart the \
+                member then, while all others work.";
     let save = facts.save(facts.best_endpoint(), "cluster");
     vec![
         Step::new(Action::Save, "Save the data while the members run.", [save]),
         Step::new(Action::Repair, text, []).on(member),
     ]
+}
+
+fn choose_cluster(facts: &Facts) -> Step {
+    let others: Vec<_> = facts.foreign_endpoints.iter().map(|(it, _)| it.as_str()).collect();
+    let text = format!(
+        "There is no plan while another cluster or a removed member answers at {}. If it is \
+         unrelated, leave it alone: correct --endpoints, or remove the member whose address it has \
+         got, if that member is gone. Otherwise both sides may have taken writes: find out which is \
+         current. Stop the other's processes and move their data directories aside before you \
+         start a member or repair a network. {REPLACED_CLUSTER_ADVICE}",
+        others.join(", ")
+    );
+    let endpoints = [&[facts.best_endpoint()], &others[..]].concat().join(",");
+    Step::new(Action::Decide, text, [facts.etcdctl_at(&endpoints, &["endpoint", "status"])])
 }
 
 /// A finding's steps in the form of earlier releases. Scripts may run these commands in one shell,
@@ -145,11 +161,8 @@ fn fix(steps: &[Step]) -> Fix {
     let is_portable = |it: &&Step| {
         it.action != Action::DeclareLost && (it.host.is_none() || it.action == Action::Repair)
     };
-    // The commands after a restore or a change of a host's configuration depend on that step.
-    let is_barrier = |it: &Step| {
-        matches!(it.action, Action::Configure | Action::Upgrade)
-            || (it.host.is_some() && it.risk == Risk::DataLoss)
-    };
+    // The commands after a change of a host's configuration depend on that step.
+    let is_barrier = |it: &Step| matches!(it.action, Action::Configure | Action::Upgrade);
     let steps = steps.iter().take_while(|it| !is_barrier(it)).filter(is_portable);
     Fix { advice, commands: steps.flat_map(|it| it.commands.clone()).collect() }
 }

@@ -57,8 +57,6 @@ pub enum Risk {
     None,
     /// Stops or removes a member, discards history, or disarms the CORRUPT alarm.
     Destructive,
-    /// Acknowledged writes may be lost.
-    DataLoss,
 }
 
 impl Step {

@@ -1,8 +1,7 @@
 //! Rules for quorum, redundancy and the state of each member.
 
 use crate::condition::Code;
-use crate::facts::{Facts, Kind, Liveness, MemberFacts, names};
-use crate::hash_comparison::HashComparison;
+use crate::facts::{Facts, Liveness, MemberFacts, names};
 use crate::plan::{Action, Remedy, Step};
 use crate::report::Severity::{Critical, Warning};
 use crate::report::{Check, Severity};
@@ -49,7 +48,8 @@ pub(super) fn quorum(facts: &Facts, check: &mut Check) {
         check.report("no-redundancy", Critical, message, Remedy::WholePlan);
     } else if voters == 2 {
         let message = "The cluster has two voters, so it stops if either fails.".to_owned();
-        check.report("two-voters", Warning, message, Remedy::WhenHealthy(third_voter(facts)));
+        let step = Step::advice("Add a third voter, or promote a learner that is no shadow.", []);
+        check.report("two-voters", Warning, message, Remedy::WhenHealthy(step));
     } else if spare == 0
         && working > quorum
         && unknown.is_empty()
@@ -66,20 +66,6 @@ fn check_all_hosts() -> Remedy {
                 it reaches the other peer URLs. Start no member that lacks its data directory, or \
                 that is declared lost.";
     Remedy::Now(Step::new(Action::Repair, text, [read_log()]))
-}
-
-fn third_voter(facts: &Facts) -> Step {
-    // Only the member itself knows whether it is a shadow.
-    let is_ready = |it: &&MemberFacts| it.kind == Kind::Learner && it.seen.metrics.is_ok();
-    let Some(learner) = facts.members.iter().find(is_ready) else {
-        let text = "Add a third member, with its name and peer URL in NAME and URL. Start it with \
-                    an empty data directory and the settings that the command prints.";
-        let add = facts.etcdctl(&["member", "add", "--learner"]);
-        return Step::advice(text, [add + r#" --peer-urls "${URL:?}" "${NAME:?}""#]);
-    };
-    let leader = facts.leader().map_or_else(|| facts.best_endpoint(), MemberFacts::endpoint);
-    let promote = facts.etcdctl_at(leader, &["member", "promote", &learner.hex_id()]);
-    Step::new(Action::Run, format!("Promote the learner {}.", learner.name), [promote])
 }
 
 pub(super) fn members(facts: &Facts, check: &mut Check) {
@@ -122,23 +108,13 @@ pub(super) fn members(facts: &Facts, check: &mut Check) {
 
 /// Reports a member that is declared lost, although nothing is seen to be wrong with it.
 fn doubt_loss(facts: &Facts, member: &MemberFacts, check: &mut Check) {
-    let evidence = match facts.compare(|_| true) {
-        _ if !member.serves_reads()
-            || member.is_damaged()
-            || member.has(Code::RestartWouldFail) =>
-        {
-            return;
-        }
-        HashComparison::Equal => "it serves, and no difference in its data is known".to_owned(),
-        HashComparison::Outliers(ids) if !ids.contains(&member.id()) => {
-            let outliers = names(ids.iter().filter_map(|id| facts.member(*id)));
-            format!("it serves, and a majority shows that the wrong data is that of {outliers}")
-        }
-        HashComparison::Outliers(_)
-        | HashComparison::NoMajority { .. }
-        | HashComparison::AskAgain { .. } => return,
-    };
-    let message = format!("{} is declared lost, but {evidence}.", member.name);
+    let is_heard =
+        member.serves_reads() || member.by_leader.is_some_and(|it| it.is_caught_up && it.answers);
+    let is_bad = member.is_damaged() || member.has(Code::RestartWouldFail);
+    if !is_heard || is_bad || facts.compare(|_| true).names(member.id()) {
+        return;
+    }
+    let message = format!("{} is declared lost, but it works, and is not outvoted.", member.name);
     let text = "Stop here, and check the IDs in --lost: they name a member that looks healthy. \
                 Continue only if you mean to drop its data.";
     let remedy = Remedy::Now(Step::advice(text, []));

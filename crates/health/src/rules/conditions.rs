@@ -55,6 +55,8 @@ pub(super) fn errors(facts: &Facts, check: &mut Check) {
                 | Code::ShadowDiffers
                 | Code::ForeignCalls
                 | Code::RollbackClosed
+                | Code::CertificateExpiring
+                | Code::CertificateInvalid
                 | Code::BackupFailing => continue,
                 _ if condition.severity() == ConditionSeverity::Notice => continue,
                 Code::DiskFull => {
@@ -71,8 +73,8 @@ pub(super) fn errors(facts: &Facts, check: &mut Check) {
                     ("member-damaged", Critical, problem, Remedy::Data)
                 }
                 Code::RestartWouldFail => {
-                    let problem = "could not start again, so do not stop it";
-                    ("restart-would-fail", Critical, problem, Remedy::Key(member.id()))
+                    let problem = "cannot restart safely, so do not stop it";
+                    ("restart-would-fail", Critical, problem, Remedy::Restart(member.id()))
                 }
                 Code::Waiting => {
                     let text = format!("Wait for {}, which continues by itself.", member.name);

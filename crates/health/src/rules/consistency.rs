@@ -1,7 +1,7 @@
 //! Rules for members that disagree about the membership or the data.
 
 use crate::condition::Code;
-use crate::facts::{Facts, MemberFacts, configuration};
+use crate::facts::{Facts, MemberFacts, Scope, configuration};
 use crate::hash_comparison::HashComparison;
 use crate::plan::{Action, Remedy, Step};
 use crate::report::Severity::{Critical, Warning};
@@ -24,7 +24,7 @@ pub(super) fn member_lists(facts: &Facts, check: &mut Check) {
                 format!("{endpoint} belongs to cluster {cluster:x}, not to {own:x}."),
             )
         };
-        let is_at = |it: &&MemberFacts| crate::is_same(it.endpoint(), endpoint);
+        let is_at = |it: &&MemberFacts| !it.is_up() && crate::is_same(it.endpoint(), endpoint);
         check.report(id, Critical, message, Remedy::OneCluster).member =
             facts.members.iter().find(is_at).map(MemberFacts::hex_id);
     }
@@ -42,10 +42,7 @@ pub(super) fn member_lists(facts: &Facts, check: &mut Check) {
         );
         // After a linearizable read, lag cannot explain the difference.
         let remedy = if member.serves_reads() {
-            let text = format!(
-                "Compare the members' lists. If that of {name} is the wrong one, run `doctor --lost {:x}`.",
-                member.id()
-            );
+            let text = "Compare the members' lists, and replace the member whose list is wrong.";
             let list = facts.etcdctl_at(member.endpoint(), &["member", "list"]);
             Remedy::Now(Step::new(Action::Decide, text, [list]))
         } else {
@@ -70,6 +67,12 @@ pub(super) fn hashes(facts: &Facts, check: &mut Check) {
     let (shadows, members): (Vec<_>, Vec<_>) = facts.with_keys().partition(|it| it.is_shadow());
     for member in shadows {
         shadow(facts, member, check);
+    }
+    if let Some(cost) = facts.hash_cost().filter(|_| facts.request.scope == Scope::Data) {
+        let text = format!("Compare the hashes when a pause is acceptable: {cost}.");
+        let step = Step::new(Action::Examine, text, [facts.doctor(&["--hash-large"], None)]);
+        let message = "The members' data was not compared, so it may differ.".to_owned();
+        check.report("hashes-skipped", Warning, message, Remedy::Now(step));
     }
     let digests = members.iter().filter_map(|it| check.require(it, &it.digest));
     let Some(revision) = digests.map(|digest| digest.revision).max() else { return };

@@ -54,9 +54,10 @@ pub(crate) fn run(facts: &Facts, verdict: &Verdict) -> Vec<Check> {
     let is_in_scope =
         |name| facts.request.scope != Scope::Service || !OF_DOCTOR_ONLY.contains(&name);
     let mut checks: Vec<_> = CHECKS.into_iter().filter(|it| is_in_scope(it.0)).map(run).collect();
-    // A finding about the access already explains the missing evidence.
+    // A finding about the access or the hashes already explains the missing evidence.
+    let is_explained = facts.request.scope == Scope::Data && facts.hash_cost().is_some();
     let access = &mut checks[0];
-    if verdict.level == Level::Unknown && access.findings.is_empty() {
+    if verdict.level == Level::Unknown && access.findings.is_empty() && !is_explained {
         let message = format!("Evidence is missing: {}.", verdict.unknown.join("; "));
         let text = "Check that every voter runs. Run `etcdctl doctor` on a host that reaches all \
                     client URLs, and restart no member on the basis of this report.";

@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 
 use retcd_go_format::time::DateTime;
 
-use crate::facts::{Chain, ChainSource, Facts, MemberFacts, Missing, names};
+use crate::condition::Code;
+use crate::facts::{Chain, ChainSource, Facts, Issuer, MemberFacts, Missing, names};
 use crate::plan::{Action, Remedy, Step};
 use crate::report::Severity::{Critical, Warning};
 use crate::report::{Check, Severity};
 
 const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 3600;
+/// A member's start time and a CA's first moment come from different clocks.
+const START_TOLERANCE_SECONDS: i64 = 60;
 
 pub(super) fn access(facts: &Facts, check: &mut Check) {
     for (endpoint, cause) in &facts.silent_endpoints {
@@ -51,7 +54,8 @@ pub(super) fn access(facts: &Facts, check: &mut Check) {
         _ => return,
     };
     let advice = "Check --user and its password; the user needs the root role. A password login \
-                  needs a cluster that commits writes; otherwise use that user's client certificate.";
+                  needs a cluster that commits writes; otherwise use that user's client certificate. If \
+                  the quorum is lost for good, see \"Disaster recovery\" in the manual.";
     check.report(id, Warning, message, Remedy::Now(Step::advice(advice, [])));
 }
 
@@ -60,21 +64,39 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
     if facts.chains.is_empty() && check.findings.is_empty() {
         check.skip("TLS is not in use");
     }
-    let mut authorities = BTreeSet::new();
-    for Chain { source, periods } in &facts.chains {
-        if let Err(reason) = periods {
-            check.skip(format!("{source}: {reason}"));
+    for member in &facts.members {
+        for condition in member.conditions() {
+            let (id, severity, problem) = match condition.code() {
+                Code::CertificateExpiring => ("certificate-expiring", Warning, "expires soon"),
+                Code::CertificateInvalid => ("certificate-invalid", Critical, "is not valid now"),
+                _ => continue,
+            };
+            let message = format!("A certificate or CA of {} {problem}.", member.name);
+            check.report(id, severity, message, renew(id)).about(member).with_evidence(condition);
         }
-        for (position, period) in periods.iter().flatten().enumerate() {
+    }
+    let mut authorities = BTreeSet::new();
+    for Chain { source, periods, issuer } in &facts.chains {
+        let periods = periods.as_ref().inspect_err(|gap| check.skip(format!("{source}: {gap}")));
+        let (Ok(periods), member) = (periods, owner(facts, source)) else { continue };
+        if member.is_some_and(|it| is_settled(it, source, *issuer)) {
+            continue;
+        }
+        if let Some((member, ca)) =
+            member.zip(periods.last()).filter(|_| *issuer == Issuer::Trusted)
+        {
+            loaded_authority(member, *ca.start(), check);
+        }
+        for (position, period) in periods.iter().enumerate() {
             let (start, end, is_ca) = (*period.start(), *period.end(), position > 0);
             // Short-lived certificates are renewed automatically, usually when a third of their lifetime is left.
             let notice = EXPIRY_NOTICE_SECONDS.min((end - start) / 4);
-            let (id, severity, verb, time) = if facts.request.now > end {
-                ("certificate-invalid", Critical, "expired at", end)
+            let (id, verb, time) = if facts.request.now > end {
+                ("certificate-invalid", "expired at", end)
             } else if facts.request.now < start {
-                ("certificate-invalid", Critical, "is not valid before", start)
+                ("certificate-invalid", "is not valid before", start)
             } else if end - facts.request.now < notice {
-                ("certificate-expiring", Warning, "expires at", end)
+                ("certificate-expiring", "expires at", end)
             } else {
                 continue;
             };
@@ -82,10 +104,54 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
             if is_ca && !authorities.insert((start, end)) {
                 continue;
             }
+            // A verifier may need neither a self-signed certificate nor all of a chain.
+            let is_root = *issuer == Issuer::Trusted && position + 1 == periods.len();
+            let is_verified = is_root || !is_ca && *issuer != Issuer::Itself && member.is_some();
+            let severity = Severity::critical_if(id == "certificate-invalid" && is_verified);
             let subject = if is_ca { "A CA of the" } else { "The" };
             let message = format!("{subject} {source} {verb} {}Z.", DateTime::from_unix(time));
-            check.report(id, severity, message, Remedy::Now(renew(source, is_ca)));
+            check.report(id, severity, message, renew(id));
         }
+    }
+}
+
+fn owner<'a>(facts: &'a Facts, source: &ChainSource) -> Option<&'a MemberFacts> {
+    facts.members.iter().find(|it| match source {
+        ChainSource::ClientUrl(url) => it.endpoint() == url || it.member.client_ur_ls.contains(url),
+        ChainSource::PeerUrl(url) => it.member.peer_ur_ls.contains(url),
+        ChainSource::Own => false,
+    })
+}
+
+/// Whether the member reports on its certificates itself, or has generated this one for peers that
+/// do not verify it.
+fn is_settled(member: &MemberFacts, source: &ChainSource, issuer: Issuer) -> bool {
+    let is_automatic = issuer == Issuer::Itself
+        && matches!(source, ChainSource::PeerUrl(_))
+        && (member.reports_obstacles() || member.has_flag("peer-auto-tls"));
+    is_automatic || member.has(Code::CertificateExpiring) || member.has(Code::CertificateInvalid)
+}
+
+/// etcd reads its CA files only at its start, so it cannot have a CA that was `issued` later.
+fn loaded_authority(member: &MemberFacts, issued: i64, check: &mut Check) {
+    let started = member.metric("process_start_time_seconds").filter(|_| !member.is_retcd);
+    let is_known = check
+        .findings
+        .iter()
+        .any(|it| it.id == "ca-not-loaded" && it.member == Some(member.hex_id()));
+    let has_no_ca = member.host_settings().is_some()
+        && ["trusted-ca-file", "peer-trusted-ca-file"]
+            .iter()
+            .all(|it| member.setting(it).is_none());
+    if started.is_some_and(|it| it + START_TOLERANCE_SECONDS < issued) && !is_known && !has_no_ca {
+        let message = format!(
+            "{} started before its CA certificate was issued, so it still trusts an earlier one, \
+             which may expire first.",
+            member.name
+        );
+        let step =
+            Step::advice("Install the current CA, and restart the etcd members one at a time.", []);
+        check.report("ca-not-loaded", Warning, message, Remedy::WhenHealthy(step)).about(member);
     }
 }
 
@@ -108,25 +174,11 @@ fn peer_ports(facts: &Facts, check: &mut Check) {
     check.report("peer-port-open", Warning, message, Remedy::WhenHealthy(Step::advice(advice, [])));
 }
 
-fn renew(source: &ChainSource, is_ca: bool) -> Step {
-    if is_ca {
-        let advice = "Renew the CA certificate, and install it at all members and clients. For a \
-                      root CA, with its files in CA_CERT and CA_KEY:";
-        let command = r#"openssl x509 -in "${CA_CERT:?}" -signkey "${CA_KEY:?}" -days 3650 -out "$CA_CERT.new""#;
-        return Step::advice(advice, [command.to_owned()]);
-    }
-    let flag = match source {
-        ChainSource::ClientUrl(_) => "--cert-file",
-        ChainSource::PeerUrl(_) => "--peer-cert-file",
-        ChainSource::Own => "--cert",
-    };
-    let advice = format!(
-        "Renew each such certificate, and replace the file in {flag}. No restart is needed. With \
-         OpenSSL 3, and the files in CERT, KEY, CA_CERT and CA_KEY:"
-    );
-    let commands = [
-        r#"openssl x509 -x509toreq -copy_extensions copy -in "${CERT:?}" -signkey "${KEY:?}" -out "$CERT.csr""#,
-        r#"openssl x509 -req -copy_extensions copy -in "$CERT.csr" -CA "${CA_CERT:?}" -CAkey "${CA_KEY:?}" -days 365 -out "$CERT.new""#,
-    ];
-    Step::advice(advice, commands.map(str::to_owned))
+fn renew(finding: &str) -> Remedy {
+    let advice = "Renew each such certificate, and replace its file: see \"TLS and mTLS\" in the \
+                  manual. Install a renewed CA at all members and clients. Then restart the etcd \
+                  members one at a time, those that fail first, since etcd reads its CA files only \
+                  at its start. For automatic TLS, delete `fixtures` in the data directory instead.";
+    let step = Step::advice(advice, []);
+    if finding == "certificate-invalid" { Remedy::Now(step) } else { Remedy::WhenHealthy(step) }
 }

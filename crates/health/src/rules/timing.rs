@@ -14,7 +14,8 @@ const ELECTION_DEFAULT_MS: f64 = 1000.0;
 const ELECTION_MAX_MS: f64 = 50_000.0;
 /// A few slow syncs, as at a start, do not make a slow disk.
 const SLOW_SYNCS_MIN: f64 = 10.0;
-const SLOW_PROBES_MIN: f64 = 2.0;
+/// etcd records a moving average, which a peer's slow start raises for about thirty probes.
+const SLOW_PROBES_MIN: f64 = 60.0;
 /// etcd's tuning guide asks for an election timeout of ten round trips.
 const ROUND_TRIPS_PER_ELECTION: f64 = 10.0;
 /// Members log a larger difference too.
@@ -71,66 +72,42 @@ pub(super) fn links(facts: &Facts, check: &mut Check) {
     }
     for (position, a) in voters.iter().enumerate() {
         for b in &voters[position + 1..] {
-            let broken = [(a, b), (b, a)].into_iter().find(|(from, to)| {
+            let broken = [(a, b), (b, a)].into_iter().filter(|(from, to)| {
                 check.require(from, &from.reached_peers);
                 from.reaches(to) == Some(false)
             });
-            let Some((from, to)) = broken else {
-                if facts.request.scope != Scope::Service {
-                    link_speed(facts, a, b, check);
-                }
-                continue;
-            };
-            link_down(from, to, check);
-        }
-    }
-    // A learner that is cut off usually shows that by having no leader. A rebuild would wait for it.
-    if facts.lacks_quorum() {
-        for learner in facts.members.iter().filter(|it| it.is_up() && !it.is_voter()) {
-            let mut links = voters.iter().flat_map(|voter| [(learner, *voter), (*voter, learner)]);
-            if let Some((from, to)) = links.find(|(from, to)| from.reaches(to) == Some(false)) {
-                link_down(from, to, check);
+            match broken.min_by_key(|(from, _)| !from.is_retcd) {
+                Some((from, to)) => link_down(from, to, check),
+                None if facts.request.scope != Scope::Service => link_speed(facts, a, b, check),
+                None => {}
             }
         }
     }
 }
 
 fn link_down(from: &MemberFacts, to: &MemberFacts, check: &mut Check) {
-    let message = format!("{} cannot reach {} at its peer URL.", from.name, to.name);
     let advice = format!(
-        "Check that {} runs. Correct the firewall, the peer certificates or its peer URL.",
+        "Test both peer URLs, here and on the host of {}. Correct the firewall, the peer \
+         certificates or the URL.",
         to.name
     );
-    let url = format!("{}/version", to.member.peer_ur_ls.first().map_or("URL", String::as_str));
-    check
-        .report(
-            "link-down",
-            Warning,
-            message,
-            Remedy::repair(from, advice, [line(&["curl", "-m", "5", "--url", &url])]),
-        )
-        .about(from);
+    let urls = [to, from].into_iter().filter_map(|it| it.member.peer_ur_ls.first());
+    let commands = urls.map(|url| line(&["curl", "-m", "5", "--url", &format!("{url}/version")]));
+    let remedy = Remedy::repair(from, advice, commands);
+    check.report("link-down", Warning, from.cannot_reach(to) + ".", remedy).about(from);
 }
 
 fn link_speed(facts: &Facts, a: &MemberFacts, b: &MemberFacts, check: &mut Check) {
-    let median = |from: &MemberFacts, to: &MemberFacts| {
-        // etcd records a moving average that begins with the handshakes, so a retcd member's measurement is preferred.
-        if from.round_trips.is_empty() && to.round_trips.contains_key(&from.id()) {
-            return None;
+    let measure = |from: &MemberFacts, to: &MemberFacts| {
+        if let Some(seconds) = from.round_trips.get(&to.id()) {
+            return Some(seconds * 1000.0);
         }
-        let to = format!("{:x}", to.id());
-        let buckets = from
-            .seen
-            .metrics
-            .as_ref()
-            .ok()?
-            .named("etcd_network_peer_round_trip_time_seconds_bucket");
+        let (metrics, to) = (from.seen.metrics.as_ref().ok()?, to.hex_id());
+        let buckets = metrics.named("etcd_network_peer_round_trip_time_seconds_bucket");
         exceeded_ms(buckets.filter(|it| it.label("To") == Some(&to)), 0.5, SLOW_PROBES_MIN)
     };
-    // The median since the start hides a recent change. A single probe may be an outlier, so both directions must agree.
-    let latest = a.round_trips.get(&b.id()).zip(b.round_trips.get(&a.id()));
-    let latest = latest.map(|(there, back)| there.min(*back) * 1000.0);
-    let Some(trip_ms) = [median(a, b), median(b, a), latest].into_iter().flatten().reduce(f64::max)
+    // A busy member or a single probe makes one direction slow, so both must agree.
+    let Some(trip_ms) = measure(a, b).zip(measure(b, a)).map(|(there, back)| there.min(back))
     else {
         check.skip("too few round trips are known for some links");
         return;

@@ -95,6 +95,11 @@ proptest! {
             if facts.cluster_id.is_some_and(|id| id != 1) {
                 break;
             }
+            // Nothing shows what runs on a silent host, and the operator has given it up.
+            let is_foreign = world.hosts.iter().any(|it| it.id == hidden[count - 1].0 && it.fault == Fault::Foreign);
+            if is_foreign && world.request.lost.contains(&hidden[count - 1].0) {
+                break;
+            }
             let less = examine(&facts);
             let (before, after) = (&more.verdict, &less.verdict);
             prop_assert!(after.level != Level::Healthy || before.level == Level::Healthy, "{before:?}");
@@ -113,6 +118,8 @@ proptest! {
         if let Some(first) = report.plan.iter().position(|step| step.risk != Risk::None) {
             prop_assert!(report.plan[..first].iter().any(|step| step.action == Action::Save));
         }
+        let is_unheard = |it: &Host| !it.is_caught_up() && !world.request.lost.contains(&it.id);
+        prop_assert!(destruction(&report).is_empty() || !world.hosts.iter().any(is_unheard));
         let corrupt = world.voters().filter(|it| matches!(it.fault, Fault::Corrupt(_))).count();
         let is_outvoted = corrupt > world.voters().filter(|it| it.kind == Kind::Voter).count() / 2;
         for host in world.hosts.iter().filter(|it| !world.request.lost.contains(&it.id)) {

@@ -2,8 +2,8 @@
 
 use retcd_api::etcdserverpb::AlarmType;
 
-use super::world::Fault::{Corrupt, Down};
-use super::world::World;
+use super::world::Fault::{Corrupt, Down, Foreign};
+use super::world::{Fact, World};
 use crate::facts::Scope;
 use crate::{Action, Report, Risk, Shell, examine};
 
@@ -28,7 +28,7 @@ fn the_hashes_and_not_the_alarm_decide_which_member_is_replaced() {
     let mut world = World::new("eeel").with(1, Corrupt(1));
     world.alarm = Some((AlarmType::Corrupt, 2));
     let order =
-        ["save snapshot-m2", "stop", "member remove 1", "member add", "mv", "start", "disarm"];
+        ["save snapshot-m3", "stop", "member remove 1", "member add", "mv", "start", "disarm"];
     assert_order(&world, &order);
     assert_eq!(script(&world.report()).matches("member remove").count(), 1);
     assert_eq!(risk(&world.clone().with(3, Down)), Some(Risk::None));
@@ -44,66 +44,75 @@ fn all_corrupt_members_are_stopped_before_one_is_added() {
 }
 
 #[test]
-fn a_cluster_is_rebuilt_only_for_lost_members_and_with_the_tool_of_its_software() {
-    for (letters, tool) in [("err", "etcdutl snapshot restore"), ("ree", "etcdutl recover")] {
-        let mut world = World::new(letters).with(2, Down).with(3, Down);
-        world.request.lost = vec![2];
-        assert_eq!(risk(&world), Some(Risk::None));
-        assert_order(&world, &["doctor --lost '2,3'"]);
-        world.request.lost.push(3);
-        assert_eq!(risk(&world), Some(Risk::DataLoss));
-        assert_order(&world, &["snapshot save", "stop", tool, "--learner", "promote", "-- m3"]);
+fn without_a_quorum_the_plan_lists_the_survivors_and_points_to_recover() {
+    let mut world = World::new("rrro").with(2, Down).with(3, Down);
+    world.request.lost = vec![2, 3];
+    let text = &world.report().plan[0].text;
+    assert!(text.contains("m4 (observer) is at revision 9") && text.contains("etcdutl recover"));
+    assert_eq!(risk(&world), Some(Risk::None));
+}
+
+#[test]
+fn nothing_is_destroyed_unless_all_were_heard_and_the_quorum_has_the_newest_data() {
+    let corrupt = World::new("rrrol").with(1, Corrupt(1));
+    let full = World { alarm: Some((AlarmType::Nospace, 5)), ..World::new("rrrol") };
+    let destroys = |facts| examine(&facts).plan.iter().any(|it| it.risk != Risk::None);
+    assert_order(&full, &["compaction", "m4:2379", "stop", "etcdutl defrag", "start", "disarm"]);
+    assert!(!destroys(World { cut: [2, 3], ..corrupt.clone() }.facts(&[])), "m1 leads");
+    for world in [corrupt, full] {
+        assert!(destroys(world.facts(&[])));
+        assert!(!destroys(world.facts(&[(4, Fact::Hash)])));
+        for (id, fault) in [(4, Down), (5, Down), (5, Foreign)] {
+            assert!(!destroys(world.clone().with(id, fault).facts(&[])));
+        }
+        let mut facts = world.facts(&[]);
+        facts.members[4].seen.status.as_mut().unwrap().header.as_mut().unwrap().revision = 10;
+        assert!(!destroys(facts));
     }
+}
+
+#[test]
+fn an_alarm_about_a_learner_stays_until_the_learner_is_replaced() {
+    let mut world = World { alarm: Some((AlarmType::Corrupt, 4)), ..World::new("eeel") };
+    assert_eq!(risk(&world), Some(Risk::None));
+    world.request.lost = vec![4];
+    assert_order(&world, &["member remove 4", "--learner", "disarm"]);
+}
+
+#[test]
+fn the_host_of_a_lost_member_is_left_alone_if_it_runs_another_member() {
+    let mut world = World::new("rrrr").with(3, Down);
+    world.request.lost = vec![3];
+    let mut facts = world.facts(&[]);
+    facts.members[2].member.client_ur_ls = facts.members[3].member.client_ur_ls.clone();
+    let script = script(&examine(&facts));
+    assert!(script.contains("member remove 3") && !script.contains("systemctl"), "{script}");
 }
 
 #[test]
 fn hosts_that_may_hold_the_cluster_version_down_are_upgraded_before_they_join_again() {
-    for lost in [vec![3], vec![2, 3]] {
-        let mut world = lost.iter().fold(World::new("ree"), |world, id| world.with(*id, Down));
-        world.request.lost.clone_from(&lost);
-        for (version, held, hosts) in [("3.6", 0, lost.len()), ("3.6", 1, 0), ("3.7", 0, 0)] {
-            let mut facts = world.facts(&[]);
-            let text = format!(
-                "etcd_cluster_version{{cluster_version=\"{version}\"}} 1\nretcd_cluster_version_held {held}"
-            );
-            for member in facts.members.iter_mut().filter(|it| it.status().is_some()) {
-                member.seen.metrics = Ok(crate::metrics::Metrics::parse(&text));
-            }
-            let report = examine(&facts);
-            assert_eq!(report.plan.iter().filter(|it| it.action == Action::Upgrade).count(), hosts);
+    let mut world = World::new("ree").with(3, Down);
+    world.request.lost = vec![3];
+    for (version, held, hosts) in [("3.6", 0, 1), ("3.6", 1, 0), ("3.7", 0, 0)] {
+        let mut facts = world.facts(&[]);
+        let text = format!(
+            "etcd_cluster_version{{cluster_version=\"{version}\"}} 1\nretcd_cluster_version_held {held}"
+        );
+        for member in facts.members.iter_mut().filter(|it| it.status().is_some()) {
+            member.seen.metrics = Ok(crate::metrics::Metrics::parse(&text));
         }
-    }
-}
-
-#[test]
-fn a_learners_link_is_repaired_before_a_rebuild_waits_for_it() {
-    let mut world = World::new("rrrl").with(2, Down).with(3, Down);
-    (world.cut, world.request.lost) = ([1, 4], vec![2, 3]);
-    assert_order(&world, &["curl", "etcdutl recover"]);
-}
-
-#[test]
-fn no_network_is_repaired_while_the_examined_member_may_have_forced_a_new_cluster() {
-    for (cluster_id, repairs) in [(1, false), (2, true)] {
-        let mut facts = World::new("r").facts(&[]);
-        facts.foreign_endpoints.push(("m2:2379".into(), cluster_id));
-        facts.silent_endpoints.push(("m3:2379".into(), "no answer".into()));
-        let plan = examine(&facts).plan;
-        assert_eq!(plan[0].action, Action::Decide);
-        assert_eq!(plan.iter().any(|it| it.action == Action::Repair), repairs);
+        let report = examine(&facts);
+        assert_eq!(report.plan.iter().filter(|it| it.action == Action::Upgrade).count(), hosts);
     }
 }
 
 #[test]
 fn healthy_members_that_are_declared_lost_are_reported_and_saved() {
-    let mut world = World::new("eee").with(1, Corrupt(1));
-    world.request.lost = vec![2, 3];
-    let report = world.report();
-    assert!(report.findings()[0].message.ends_with("the wrong data is that of m1."));
-    assert!(report.plan[0].text.starts_with("Stop here"));
-    assert_order(&world, &["snapshot-m1", "snapshot-m2", "snapshot-m3", "stop"]);
-    let stops = report.plan.iter().filter(|it| it.commands == ["systemctl stop etcd"]);
-    assert!(stops.filter_map(|it| it.host.as_deref()).eq(["m2", "m3", "m1"]));
+    let mut world = World::new("eee");
+    world.request.lost = vec![3];
+    assert!(world.report().plan[0].text.starts_with("Stop here"));
+    assert_order(&world, &["snapshot-m2", "snapshot-m3", "stop"]);
+    assert_eq!(risk(&world.with(1, Corrupt(1))), Some(Risk::None));
 }
 
 #[test]

@@ -4,7 +4,9 @@ use retcd_api::etcdserverpb::StatusResponse;
 
 use super::world::World;
 use crate::condition::{self, Code};
-use crate::facts::{Chain, ChainSource, Facts, Kind, Liveness, MemberFacts, Missing, Observation};
+use crate::facts::{
+    Chain, ChainSource, Facts, Issuer, Kind, Liveness, MemberFacts, Missing, Observation,
+};
 use crate::hash_comparison::{Content, Digest};
 use crate::metrics::Metrics;
 use crate::{Settings, examine};
@@ -29,8 +31,9 @@ fn cluster(voters: usize, learners: usize) -> Facts {
         member.round_trips = (1..9).map(|id| (id, 0.05)).collect();
         member.digest = Ok(digest(1));
     }
-    facts.chains =
-        vec![Chain { source: ChainSource::Own, periods: Ok(vec![0..=2 * NOW, 0..=3 * NOW]) }];
+    let source = ChainSource::PeerUrl("http://m1:2380".into());
+    let periods = Ok(vec![0..=2 * NOW, 0..=3 * NOW]);
+    facts.chains = vec![Chain { source, periods, issuer: Issuer::Trusted }];
     facts.request.now = NOW;
     facts
 }
@@ -145,7 +148,7 @@ fn only_a_quorum_of_voters_decides_whose_data_is_wrong() {
     );
     facts.members[1].digest = Err(Missing::because("timeout"));
     assert_eq!(found(&facts), "Critical hash-mismatch -");
-    assert!(commands(&facts).iter().all(|command| command.contains("snapshot save")));
+    assert!(commands(&facts).is_empty());
 }
 
 #[test]
@@ -163,14 +166,6 @@ fn a_shadow_is_a_finding_only_if_it_differs() {
     set_metrics(&mut facts, 3, "retcd_shadow_differences_total 1");
     assert_eq!(found(&facts), "Warning shadow-differs 4");
     assert_eq!(commands(&facts), ["etcdctl --endpoints m4:2379 endpoint status"]);
-}
-
-#[test]
-fn a_shadow_is_never_proposed_for_promotion() {
-    let mut facts = cluster(2, 1);
-    assert!(commands(&facts)[0].ends_with("member promote 3"));
-    facts.members[2].kind = Kind::Shadow;
-    assert!(commands(&facts)[0].contains("member add"));
 }
 
 #[test]
@@ -266,19 +261,15 @@ fn links_are_measured_against_a_known_election_timeout() {
     let (mut facts, name) = (cluster(3, 0), "etcd_network_peer_round_trip_time_seconds_bucket");
     facts.members[0].round_trips.insert(2, 0.9);
     assert_eq!(found(&facts), "", "one slow probe");
-    set_metrics(
-        &mut facts,
-        0,
-        &format!("{name}{{To=\"2\",le=\"0.2048\"}} 4\n{name}{{To=\"2\",le=\"+Inf\"}} 9"),
-    );
-    assert_eq!(found(&facts), "Warning slow-link -");
-    let round_trips = std::mem::take(&mut facts.members[0].round_trips);
-    assert_eq!(
-        found(&facts),
-        "",
-        "an etcd member's average, which its retcd peer does not confirm"
-    );
-    facts.members[0].round_trips = round_trips;
+    facts.members[1].round_trips.clear();
+    for (probes, expected) in [(9, ""), (90, "Warning slow-link -")] {
+        let buckets =
+            format!("{name}{{To=\"1\",le=\"0.2048\"}} 4\n{name}{{To=\"1\",le=\"+Inf\"}} {probes}");
+        set_metrics(&mut facts, 1, &buckets);
+        assert_eq!(found(&facts), expected, "{probes} values of etcd's moving average");
+    }
+    facts.members[1].round_trips = facts.members[2].round_trips.clone();
+    facts.members[1].round_trips.insert(1, 0.2);
     set_flag(&mut facts, "--election-timeout=5000");
     assert!(checks(&facts, "passed").contains(&"links"));
     set_flag(&mut facts, "--config-file=f");
@@ -310,6 +301,30 @@ fn short_lived_certificates_get_a_shorter_notice() {
         facts.chains[0].periods.as_mut().unwrap()[0] = NOW + start * DAY..=NOW + end * DAY;
         assert_eq!(found(&facts), expected, "{start} {end}");
     }
+}
+
+#[test]
+fn a_restart_is_allowed_only_if_no_finding_speaks_against_it() {
+    let may_restart = |change: fn(&mut Facts)| {
+        let mut facts = cluster(3, 0);
+        facts.members[0].is_retcd = false;
+        change(&mut facts);
+        (found(&facts), examine(&facts).verdict.may_restart)
+    };
+    let new_ca = may_restart(|it| {
+        it.chains[0].periods.as_mut().unwrap()[1] = DAY..=3 * NOW;
+        set_flag(it, "--trusted-ca-file=f");
+    });
+    assert_eq!(new_ca, ("Warning ca-not-loaded 1".into(), true));
+    let self_signed = may_restart(|it| {
+        (it.chains[0].periods, it.chains[0].issuer) = (Ok(vec![0..=1]), Issuer::Itself)
+    });
+    assert_eq!(self_signed, ("Warning certificate-invalid -".into(), false));
+    let unhashed = may_restart(|it| {
+        status(it, 0).db_size_in_use = 100_000_000;
+        it.members.iter_mut().for_each(|it| it.digest = Err(Missing::because("too large")));
+    });
+    assert_eq!(unhashed, ("Warning hashes-skipped -".into(), false));
 }
 
 #[test]

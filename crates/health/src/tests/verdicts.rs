@@ -28,7 +28,7 @@ fn the_verdict_counts_only_voters_that_work_and_reach_each_other() {
         (World { cut: [2, 3], ..new("eee") }, NONE),
         (
             new("rrr").with(2, Reports(Code::RestartWouldFail)),
-            "Degraded: Do not restart m2: the restart would fail",
+            "Degraded: Do not restart m2: the restart is not safe",
         ),
         (new("rrr").with(1, Down).with(2, Down), "Critical: No quorum: writes have stopped"),
         (
