@@ -198,10 +198,13 @@ impl Run {
     /// Makes the network match the states of the hosts.
     pub(super) fn update_links(&self) {
         let Some(links) = &self.links else { return };
-        links.heal();
-        let all: Vec<usize> = (0..self.hosts.len()).collect();
-        links.between(&self.slots(|host| host.state == State::Throttled), &all, NARROW_LINK);
-        links.between(&self.slots(|host| host.state == State::Partitioned), &all, Fault::Silent);
+        let (all, mut faults) = (0..self.hosts.len(), Vec::new());
+        for (state, fault) in [(State::Throttled, NARROW_LINK), (State::Partitioned, Fault::Silent)]
+        {
+            for one in self.slots(|host| host.state == state) {
+                faults.extend(all.clone().map(|other| ([one, other], fault)));
+            }
+        }
         for &[one, other] in &self.cut_links {
             // etcd reports a silent peer as active until TCP times out, which the proxy prevents.
             // A host without any link still notices that it has no leader.
@@ -209,12 +212,9 @@ impl Run {
                 self.cut_links.iter().filter(|link| link[0] == one).count() + 1 >= all.len();
             let is_noticed =
                 is_isolated || self.hosts[one].is_retcd() || self.hosts[other].is_retcd();
-            links.between(
-                &[one],
-                &[other],
-                if is_noticed { Fault::Silent } else { Fault::Refused },
-            );
+            faults.push(([one, other], if is_noticed { Fault::Silent } else { Fault::Refused }));
         }
+        links.replace(&faults);
     }
 
     /// The slots of the members that meet a condition.

@@ -15,8 +15,8 @@ const CHANCES: &[(Choice, u8)] = &[
     (Choice::Mixed, 45),
     (Choice::Join, 45),
     (Choice::Grown, 40),
-    (Choice::Observer, 20),
-    (Choice::Learner, 12),
+    (Choice::Observer, 50),
+    (Choice::Learner, 35),
     (Choice::Mtls, 35),
     (Choice::Auth, 35),
     (Choice::EqualKeys, 20),
@@ -31,6 +31,12 @@ const CHANCES: &[(Choice, u8)] = &[
 words! {
     /// A fault of an incident. Faults that need a working cluster come first.
     Trouble {
+        /// The cluster has grown from a member that still has `--force-new-cluster`.
+        LeftoverForce = "leftover-force",
+        /// A removed member is cut off, and answers at the client URL of its successor.
+        StaleMember = "stale-member",
+        /// A CA file that a retcd member needs at its start is deleted.
+        MissingFile = "missing-file",
         /// A member is added, but never started.
         UnstartedMember = "unstarted-member",
         /// One value changes in the database of an etcd member.
@@ -49,6 +55,8 @@ words! {
         LostDisk = "lost-disk",
         /// A majority of the voters lose their disks. The chosen host is not among them.
         LostQuorum = "lost-quorum",
+        /// The same, but the chosen host was down during the last writes.
+        StaleSurvivor = "stale-survivor",
         Kill = "kill",
         Hang = "hang",
         Partition = "partition",
@@ -58,7 +66,12 @@ words! {
 
 impl Trouble {
     pub(crate) fn is_of_network(self) -> bool {
-        matches!(self, Trouble::CutLink | Trouble::Partition | Trouble::ForcedCluster)
+        use Trouble::{CutLink, ForcedCluster, Partition, StaleMember};
+        matches!(self, CutLink | Partition | ForcedCluster | StaleMember)
+    }
+
+    pub(crate) fn ends_quorum(self) -> bool {
+        matches!(self, Trouble::LostQuorum | Trouble::StaleSurvivor)
     }
 
     /// Whether the chosen host no longer has the cluster's data afterwards.
@@ -91,7 +104,12 @@ pub(super) fn draw_setup(rng: &mut Rng) -> Vec<Choice> {
 pub(super) fn generate(seed: u64, mut rng: Rng, setup: Choices) -> Story {
     let rng = &mut rng;
     // These apply to few setups, so they are drawn more often.
-    let rare = [Trouble::ChangedValue, Trouble::ChangedValue, Trouble::OverwrittenKey];
+    let rare = [
+        Trouble::ChangedValue,
+        Trouble::ChangedValue,
+        Trouble::OverwrittenKey,
+        Trouble::MissingFile,
+    ];
     let troubles = [Trouble::ALL, &rare].concat();
     let [fault, and] = loop {
         let second = if rng.chance(55) { pick(rng, &troubles) } else { Trouble::Nothing };
@@ -108,32 +126,19 @@ pub(super) fn generate(seed: u64, mut rng: Rng, setup: Choices) -> Story {
     Story { seed, setup, steps }
 }
 
-/// Whether a cluster can have these faults, and `doctor` has the means to repair them.
+/// Whether a cluster can have these faults. That no plan can fix them is no reason to avoid them.
 fn applies(pair: [Trouble; 2], setup: &Choices) -> bool {
     let has = |choice| setup.contains(&choice);
     let has_etcd = origin(setup).is_etcd();
-    // Without a quorum no login succeeds, so `doctor` gets no member list to plan a rebuild with.
-    let needs_quorum = has(Choice::Auth) && !has(Choice::Mtls);
-    let costs_vote = |it: &Trouble| it.destroys_data() || *it == Trouble::UnstartedMember;
-    if pair[0] == Trouble::Nothing
-        || (needs_quorum && !has(Choice::FiveMembers) && pair.iter().all(costs_vote))
-    {
-        return false;
-    }
+    let has_retcd = !has_etcd || has(Choice::Mixed);
     pair.iter().all(|trouble| match trouble {
-        // Only a comparison with an intact copy shows the change.
-        Trouble::ChangedValue => has_etcd && pair[0] != pair[1],
-        Trouble::OverwrittenKey => {
-            KEYS.iter().any(|it| has(*it)) && (!has_etcd || has(Choice::Mixed))
-        }
-        Trouble::ForcedCluster => {
-            !needs_quorum || has(Choice::FiveMembers) || pair[1] == Trouble::Nothing
-        }
-        // An etcd member that starts without a quorum answers no client, so there is no plan.
-        Trouble::LostQuorum => {
-            !needs_quorum && pair[0] != pair[1] && !(has_etcd && pair.contains(&Trouble::Kill))
-        }
-        Trouble::UnstartedMember | Trouble::CutLink => pair[0] != pair[1],
+        Trouble::Nothing => pair[0] != Trouble::Nothing,
+        // retcd's checksums turn a changed value into damaged files.
+        Trouble::ChangedValue => has_etcd,
+        Trouble::OverwrittenKey => KEYS.iter().any(|it| has(*it)) && has_retcd,
+        Trouble::MissingFile => has(Choice::Mtls) && has_retcd,
+        Trouble::LostQuorum | Trouble::StaleSurvivor => !pair.iter().all(|it| it.ends_quorum()),
+        Trouble::LeftoverForce | Trouble::UnstartedMember | Trouble::CutLink => pair[0] != pair[1],
         _ => true,
     })
 }

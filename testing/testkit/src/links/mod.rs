@@ -143,7 +143,17 @@ impl Links {
 
     /// Ends all faults. The round-trip time stays.
     pub fn heal(&self) {
-        self.rules.change(|faults| faults.retain(|(from, _), _| *from == ANYONE));
+        self.replace(&[]);
+    }
+
+    /// Ends all faults, and sets these in both directions. No byte passes a link that stays cut.
+    pub fn replace(&self, pairs: &[([usize; 2], Fault)]) {
+        self.rules.change(|faults| {
+            faults.retain(|(from, _), _| *from == ANYONE);
+            for &([one, other], fault) in pairs {
+                faults.extend([((one, other), fault), ((other, one), fault)]);
+            }
+        });
     }
 }
 

@@ -10,7 +10,8 @@ use tokio::task::JoinSet;
 
 use super::diagnosis::{Diagnosis, Verdict};
 use super::incident::{Incident, is_responsive};
-use crate::run::host::State;
+use super::troubles::FORCE_FLAG;
+use crate::run::host::{Host, State};
 use crate::run::stop::{Outcome, finding};
 use crate::run::{POLL_INTERVAL, Run};
 use crate::story::{Choice, Kind, Trouble, pick};
@@ -86,13 +87,13 @@ impl Run {
     /// Kills as many voters as any claim allows, and starts them again. Returns false if none does.
     pub(super) async fn test_claims(
         &mut self,
-        incident: &Incident,
+        incident: &mut Incident,
         claims: &[Claim],
     ) -> Outcome<bool> {
         self.log(format_args!("claims: {claims:?}"));
-        let mut victims = Vec::new();
+        let (mut victims, may_restart) = (Vec::new(), claims.iter().any(|it| it.may_restart));
         while claims.iter().any(|claim| claim.spare > victims.len()) {
-            let Some(victim) = self.choose_victim(incident).await else { break };
+            let Some(victim) = self.choose_victim(incident, may_restart).await else { break };
             self.kill(victim).await?;
             victims.push(victim);
             let Err(error) = self.try_writes(incident).await? else { continue };
@@ -104,12 +105,13 @@ impl Run {
         }
         for &victim in &victims {
             self.start(victim, State::Up);
+            incident.corrected_flags.remove(&victim);
         }
-        for &victim in victims.iter().filter(|_| claims.iter().any(|claim| claim.may_restart)) {
+        for &victim in victims.iter().filter(|_| may_restart) {
             // The restart may reveal a changed value, which a tool without hashes cannot see.
-            if self.await_return(victim, RECOVERY_TIME).await?
-                || incident.has(Trouble::ChangedValue)
-            {
+            let has_returned = self.await_return(victim, RECOVERY_TIME).await?
+                && self.count_voters(victim).await != Some(1);
+            if has_returned || incident.has(Trouble::ChangedValue) {
                 continue;
             }
             for Claim { tool, .. } in claims.iter().filter(|claim| claim.may_restart) {
@@ -121,36 +123,49 @@ impl Run {
     }
 
     /// A random voter, preferably one whose loss would disprove a claim.
-    async fn choose_victim(&mut self, incident: &Incident) -> Option<usize> {
-        let voters = self.slots(|host| host.has_vote() && is_responsive(host));
+    async fn choose_victim(&mut self, incident: &Incident, may_restart: bool) -> Option<usize> {
+        // A victim is started again, which with this flag would be a fault of its own.
+        let may_start = |host: &Host| may_restart || host.extra_flag != Some(FORCE_FLAG);
+        let voters = self.slots(|host| host.has_vote() && is_responsive(host) && may_start(host));
         let leader = if self.cut_links.is_empty() { None } else { self.leader().await };
         let mut critical = voters.clone();
-        critical.retain(|slot| incident.wrong_keys.contains(slot) || Some(*slot) == leader);
+        let obstacles = [&incident.wrong_keys, &incident.missing_files, &incident.wrong_flags];
+        critical
+            .retain(|slot| obstacles.iter().any(|it| it.contains(slot)) || Some(*slot) == leader);
         let candidates =
             if !critical.is_empty() && self.rng.chance(75) { critical } else { voters };
         (!candidates.is_empty()).then(|| pick(&mut self.rng, &candidates))
     }
 
     /// Waits until a voter acknowledges a write. The inner error is the last refusal.
-    async fn try_writes(&mut self, incident: &Incident) -> Outcome<Result<(), String>> {
-        let (begun, mut last) = (Instant::now(), String::new());
-        while begun.elapsed() < RECOVERY_TIME {
-            for slot in self.slots(|host| host.kind == Kind::Voter && is_responsive(host)) {
-                if self.count_voters(slot).await == Some(1) {
-                    continue;
-                }
-                match self.probe(slot).put(Put::new("probe", "")).await {
-                    Ok(_) => return Ok(Ok(())),
-                    // A periodic check may have raised the alarm after the claim.
-                    Err(Error::Rpc(RpcError::Corrupt)) if incident.has(Trouble::ChangedValue) => {
-                        return Ok(Ok(()));
-                    }
-                    Err(error) => last = format!("{}: {error}", self.hosts[slot].name),
-                }
+    pub(super) async fn try_writes(&mut self, incident: &Incident) -> Outcome<Result<(), String>> {
+        let begun = Instant::now();
+        loop {
+            let result = self.write_once(incident).await;
+            if result.is_ok() || begun.elapsed() > RECOVERY_TIME {
+                return Ok(result);
             }
             self.dwell(POLL_INTERVAL).await?;
         }
-        Ok(Err(last))
+    }
+
+    /// Tries each voter that is not a cluster of its own.
+    pub(super) async fn write_once(&self, incident: &Incident) -> Result<(), String> {
+        let mut last = String::new();
+        for slot in self.slots(|host| host.kind == Kind::Voter && is_responsive(host)) {
+            if self.count_voters(slot).await == Some(1) {
+                continue;
+            }
+            match self.probe(slot).put(Put::new("probe", "")).await {
+                Ok(_) => return Ok(()),
+                // A periodic check may raise the alarm at any time.
+                Err(Error::Rpc(RpcError::Corrupt)) if incident.has(Trouble::ChangedValue) => {
+                    return Ok(());
+                }
+                Err(error) => last = format!("{}: {error}", self.hosts[slot].name),
+            }
+        }
+        Err(last)
     }
 
     async fn count_voters(&self, slot: usize) -> Option<usize> {

@@ -24,6 +24,7 @@ pub(super) struct Verdict {
     pub(super) summary: String,
     pub(super) spare: usize,
     pub(super) may_restart: bool,
+    unknown: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -91,6 +92,10 @@ impl Diagnosis {
                 && !is_notice
                 && !TOLERATED.contains(&it.id.as_str())
         })
+    }
+
+    pub(super) fn has_list(&self) -> bool {
+        !self.verdict.unknown.iter().any(|gap| gap.starts_with("the member list"))
     }
 
     pub(super) fn is_satisfied(&self) -> bool {

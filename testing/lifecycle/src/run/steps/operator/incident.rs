@@ -30,11 +30,18 @@ pub(super) struct Incident {
     pub(super) spoiled: BTreeSet<u64>,
     /// The hosts whose key file is still overwritten.
     pub(super) wrong_keys: BTreeSet<usize>,
-    /// How many writes of the ledger each member had before the faults.
-    pub(super) replicated_writes: usize,
+    /// The hosts whose CA file is still missing.
+    pub(super) missing_files: BTreeSet<usize>,
+    /// The hosts that are configured with a wrong flag.
+    pub(super) wrong_flags: BTreeSet<usize>,
+    /// The hosts that still run with a flag that has been corrected.
+    pub(super) corrected_flags: BTreeSet<usize>,
+    /// Whether the voters with intact data are no quorum, so that no plan can help.
+    pub(super) needs_recovery: bool,
+    pub(super) unstarted_voters: usize,
+    /// The hosts on which the operator has stopped another cluster or a removed member.
+    pub(super) stopped_strays: BTreeSet<usize>,
     pub(super) has_saved: bool,
-    /// Whether a step that announces a loss of data was run.
-    pub(super) may_lose_data: bool,
     pub(super) failed_commands: usize,
     pub(super) writer: JoinSet<()>,
 }

@@ -4,13 +4,14 @@
 //! |---|---|
 //! | `rounds.rs` | the step: runs `doctor` and its plan until `doctor` is satisfied |
 //! | `incident.rs` | what the operator knows, and the truth that only the checks may use |
-//! | `troubles.rs` | injects the faults, and repairs those of the environment |
+//! | `troubles.rs` | injects the faults |
+//! | `repairs.rs` | what the operator does when a step asks for a repair or a decision |
 //! | `diagnosis.rs` | the JSON output of `doctor` |
 //! | `fixes.rs` | makes a plan from the output of a release that prints none |
 //! | `plan.rs` | carries out the steps of a plan, and checks that they are safe |
 //! | `shell.rs` | the shells in which the commands run |
 //! | `claims.rs` | takes voters away whenever a tool says that this is safe |
-//! | `aftermath.rs` | checks that one healthy cluster with all data remains |
+//! | `aftermath.rs` | checks that one healthy cluster with all data remains, or can be recovered |
 
 mod aftermath;
 mod claims;
@@ -18,6 +19,7 @@ mod diagnosis;
 mod fixes;
 mod incident;
 mod plan;
+mod repairs;
 mod rounds;
 mod shell;
 mod troubles;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::diagnosis::{Action, PlanStep, Risk, parse_id};
-use super::incident::Incident;
+use super::incident::{Incident, is_responsive};
 use super::shell::Shell;
 use crate::run::Run;
 use crate::run::host::{Bootstrap, State};
 use crate::run::steps::DWELL;
 use crate::run::stop::{Outcome, finding, violated};
-use crate::story::{Program, Trouble};
+use crate::story::{Kind, Program, Trouble};
 
 /// The open shells, by host.
 type Shells = BTreeMap<Option<usize>, Shell>;
@@ -25,7 +25,9 @@ impl Run {
     ) -> Outcome {
         let changed = incident.slots.iter().filter(|(_, slot)| self.has_changed_value(**slot));
         incident.spoiled.extend(changed.map(|(id, _)| *id));
-        let is_rebuild = plan.iter().any(rebuilds);
+        if let Some(step) = plan.iter().find(|step| step.risk != Risk::None) {
+            self.check_all_were_heard(incident, step);
+        }
         let (mut shells, mut has_touched_host) = (Shells::new(), false);
         for step in plan {
             let PlanStep { action, risk, text, .. } = step;
@@ -33,11 +35,7 @@ impl Run {
             if *action == Action::Advice {
                 continue;
             }
-            self.check_safety(incident, step, is_rebuild);
-            if rebuilds(step) {
-                incident.may_lose_data = true;
-                incident.writer.shutdown().await;
-            }
+            self.check_safety(incident, step);
             has_touched_host |= step.host.is_some();
             let Err(error) = self.carry_out(incident, step, &mut shells).await? else { continue };
             let had_election = !has_touched_host && self.survey_members(incident).await != term;
@@ -56,16 +54,34 @@ impl Run {
         Ok(())
     }
 
-    fn check_safety(&mut self, incident: &Incident, step: &PlanStep, is_rebuild: bool) {
+    fn check_all_were_heard(&mut self, incident: &Incident, step: &PlanStep) {
+        let excused = incident.lost.iter().chain(&incident.spoiled);
+        let excused: Vec<_> = excused.filter_map(|id| incident.slots.get(id)).collect();
+        for slot in self.slots(|host| !is_responsive(host)) {
+            if !excused.contains(&&slot) {
+                let detail = format!("{}: {}", self.hosts[slot].name, step.text);
+                self.record(finding("the plan is destructive although a member is down", detail));
+            }
+        }
+    }
+
+    fn check_safety(&mut self, incident: &Incident, step: &PlanStep) {
         let mut is_destructive = step.risk != Risk::None;
+        let stops = step.commands.iter().any(|line| line.contains("systemctl stop"));
+        let stopped = step.member.as_deref().and_then(parse_id).filter(|_| stops);
         let removed = step.commands.iter().filter_map(|line| removed_member(line));
-        for id in removed {
+        for id in removed.chain(stopped) {
             let Some(host) = incident.slots.get(&id).map(|it| &self.hosts[*it]) else { continue };
             is_destructive |= host.has_data();
             let is_intact = host.has_data() && !incident.spoiled.contains(&id);
-            if is_intact && !is_rebuild && !incident.lost.contains(&id) {
+            // A learner stops for its defragmentation.
+            let may_stop = stops && host.kind == Kind::Learner;
+            if is_intact && !may_stop && !incident.lost.contains(&id) {
                 let detail = format!("{}, {}: {}", host.name, host.kind, step.text);
-                self.record(finding("the plan removes a member whose data is intact", detail));
+                self.record(finding(
+                    "the plan stops or removes a member whose data is intact",
+                    detail,
+                ));
             }
         }
         if is_destructive && !incident.has_saved {
@@ -109,6 +125,9 @@ impl Run {
                         self.start(slot, State::Up);
                     }
                 }
+                if let Some(slot) = host {
+                    self.apply_flags(incident, slot).await?;
+                }
                 self.dwell(DWELL).await?;
             }
             Action::DeclareLost => {
@@ -119,10 +138,7 @@ impl Run {
                     incident.lost.extend(id);
                 }
             }
-            Action::Decide => {
-                incident.lost.extend(&incident.spoiled);
-                incident.endpoints = self.intact_voters(incident);
-            }
+            Action::Decide => self.decide(incident),
             Action::Configure => {
                 let host = &mut self.hosts[subject()?];
                 let joins = host.is_retcd() && matches!(host.bootstrap, Bootstrap::Join { .. });
@@ -160,11 +176,6 @@ impl Run {
         shells.insert(host, shell);
         Ok(Ok(()))
     }
-}
-
-/// Stopping a member that has become another cluster loses only the writes of that cluster.
-fn rebuilds(step: &PlanStep) -> bool {
-    step.risk == Risk::DataLoss && step.commands.iter().any(|line| line.contains("etcdutl"))
 }
 
 fn has_file(dir: &Path) -> bool {

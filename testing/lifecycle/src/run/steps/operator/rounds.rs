@@ -31,10 +31,8 @@ impl Run {
         require(self.slots(Host::has_vote).len() >= 3, "three voters")?;
         self.cover(Choice::Incident);
         self.dwell(DWELL).await?;
-        let replicated_writes = self.ledger.len();
         self.check().await?;
-        let uses_flags = access == Access::Flags;
-        let incident = &mut Incident { uses_flags, replicated_writes, ..Incident::default() };
+        let incident = &mut Incident { uses_flags: access == Access::Flags, ..Incident::default() };
         (self.background, self.has_incident) = (None, true);
         self.survey_members(incident).await;
         self.restart_writer(incident);
@@ -43,6 +41,7 @@ impl Run {
                 Err(Stop::Skipped(reason)) => self.log(format_args!("no {trouble}: {reason}")),
                 result => result?,
             }
+            self.has_incident = true;
         }
         self.dwell(SETTLING_TIME).await?;
         incident.endpoints = self.choose_endpoints(incident, endpoints);
@@ -80,9 +79,28 @@ impl Run {
             }
             last = diagnosis.describe();
             let plan = diagnosis.plan.clone().unwrap_or_else(|| fixes::plan_of(&diagnosis));
+            let could_write = self.write_once(incident).await.is_ok();
             self.follow_plan(incident, &plan, term).await?;
             self.dwell(2 * DWELL).await?;
             self.check_new_clusters(incident)?;
+            if could_write && let Err(error) = self.try_writes(incident).await? {
+                return Err(violated("writes fail after a plan, and did not before", error));
+            }
+            // Without a member list, doctor can only refer to the manual.
+            let pointer =
+                if diagnosis.has_list() { "etcdutl recover" } else { "Disaster recovery" };
+            if incident.needs_recovery
+                && round > 1
+                && plan.iter().any(|it| it.text.contains(pointer))
+            {
+                return Err(Box::pin(self.check_recovery(incident)).await.err().unwrap_or_else(
+                    || {
+                        Stop::Ended(
+                            "no plan helps, and `etcdutl recover` has the newest data".to_owned(),
+                        )
+                    },
+                ));
+            }
             if diagnosis.members.is_empty()
                 || !incident.endpoints.iter().any(|slot| is_responsive(&self.hosts[*slot]))
             {

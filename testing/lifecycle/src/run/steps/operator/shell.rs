@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use retcd_testkit::Process;
 
 use super::incident::Incident;
-use super::troubles::FORCE_FLAG;
 use crate::run::host::State;
 use crate::run::settings::{ROOT_PASSWORD, program_path};
 use crate::run::stop::Outcome;
@@ -110,9 +109,6 @@ impl Run {
             match self.hosts[slot].state {
                 State::Paused => self.kill(slot).await?,
                 _ => self.stop(&[slot]).await?,
-            }
-            if self.hosts[slot].extra_flag == Some(FORCE_FLAG) {
-                self.reconnect(slot);
             }
         }
         if verb != "stop" && self.hosts[slot].running.is_none() {

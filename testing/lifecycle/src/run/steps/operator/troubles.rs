@@ -1,18 +1,19 @@
-//! The faults of an incident, and the repairs that a human can make without touching data.
+//! The faults of an incident.
 
 use std::os::unix::fs::FileExt;
 
 use retcd_client::api::etcdserverpb::AlarmType;
 
 use super::incident::Incident;
-use crate::run::Run;
 use crate::run::clients::MARKER;
 use crate::run::host::{Bootstrap, Host, State};
 use crate::run::steps::DWELL;
 use crate::run::stop::{Outcome, require};
-use crate::story::{Kind, Pick, Trouble, pick};
+use crate::run::{PATIENCE, Run};
+use crate::story::{Admission, Kind, Pick, Trouble, pick};
 
 pub(super) const FORCE_FLAG: &str = "--force-new-cluster";
+pub(super) const CLIENT_URLS_FLAG: &str = "advertise-client-urls";
 /// Covers both meta pages of a database.
 const HEADER_BYTES: usize = 16 << 10;
 
@@ -20,6 +21,11 @@ const HEADER_BYTES: usize = 16 << 10;
 fn marker_field() -> Vec<u8> {
     let length = u8::try_from(MARKER.len()).expect("the value is short");
     [&[0x2a, length], MARKER.as_bytes()].concat()
+}
+
+/// Two hosts get different changes, as from independent faults.
+fn change_of(slot: usize) -> u8 {
+    u8::try_from(slot + 1).expect("a story has few hosts")
 }
 
 impl Run {
@@ -34,7 +40,18 @@ impl Run {
         incident.faults.push((trouble, slot));
         let id = self.hosts[slot].id;
         match trouble {
-            Trouble::UnstartedMember => self.add_without_start(slot).await?,
+            Trouble::LeftoverForce => self.grow_from_forced_member(incident, slot).await?,
+            Trouble::StaleMember => self.leave_stale_member(incident, slot).await?,
+            Trouble::MissingFile => {
+                let file = self.write_own_authority(slot);
+                self.stop(&[slot]).await?;
+                self.hosts[slot].planned_flags.insert("peer-trusted-ca-file".into(), file.clone());
+                self.start(slot, State::Up);
+                self.await_serving(&[slot]).await?;
+                std::fs::remove_file(file).expect("the file was just written");
+                incident.missing_files.insert(slot);
+            }
+            Trouble::UnstartedMember => self.add_without_start(incident, slot).await?,
             Trouble::ChangedValue => self.change_value(slot).await?,
             Trouble::Nospace => self.activate_alarm(AlarmType::Nospace, id).await?,
             Trouble::FalseAlarm => self.activate_alarm(AlarmType::Corrupt, id).await?,
@@ -63,12 +80,18 @@ impl Run {
                 self.start(slot, State::Up);
             }
             Trouble::LostDisk => self.destroy_disk(slot),
-            Trouble::LostQuorum => {
+            Trouble::LostQuorum | Trouble::StaleSurvivor => {
+                if trouble == Trouble::StaleSurvivor {
+                    self.miss_writes(slot).await?;
+                }
                 let mut others = self.slots(Host::has_vote);
                 others.retain(|other| *other != slot);
                 for &other in others.iter().take(others.len() / 2 + 1) {
                     self.destroy_disk(other);
                     incident.faults.push((Trouble::LostDisk, other));
+                }
+                if trouble == Trouble::StaleSurvivor {
+                    self.start(slot, State::Up);
                 }
             }
             Trouble::Kill => self.kill(slot).await?,
@@ -83,6 +106,9 @@ impl Run {
         let destroyed = incident.hosts_with(Trouble::destroys_data);
         let members = incident.slots.iter().filter(|(_, slot)| destroyed.contains(slot));
         incident.spoiled.extend(members.map(|(id, _)| *id));
+        let voters = self.slots(Host::has_vote);
+        let intact = voters.iter().filter(|slot| !destroyed.contains(slot)).count();
+        incident.needs_recovery = intact <= (voters.len() + incident.unstarted_voters) / 2;
         Ok(())
     }
 
@@ -97,7 +123,7 @@ impl Run {
         if trouble == Trouble::UnstartedMember {
             return Ok(self.create_host(Kind::Voter, self.hosts[voter].program));
         }
-        let mut spared = incident.hosts_with(|it| it != Trouble::LostQuorum);
+        let mut spared = incident.hosts_with(|it| !it.ends_quorum());
         let intact = self.intact_voters(incident);
         if trouble.destroys_data() && intact.len() == 1 {
             spared.extend(intact);
@@ -106,7 +132,9 @@ impl Run {
             spared.extend(self.leader().await);
         }
         let applies = |host: &Host| match trouble {
-            Trouble::ChangedValue => host.kind == Kind::Voter && !host.is_retcd(),
+            Trouble::ChangedValue => !host.is_retcd(),
+            Trouble::MissingFile => host.is_retcd() && self.settings.certificate_dir().is_some(),
+            Trouble::Nospace | Trouble::FalseAlarm => host.kind != Kind::Arbiter,
             Trouble::OverwrittenKey => host.is_retcd() && self.settings.is_encrypted(),
             Trouble::CutLink => host.has_vote(),
             Trouble::DamagedFiles => host.serves_keys(),
@@ -132,13 +160,84 @@ impl Run {
         incident.writer = self.start_writer(&targets);
     }
 
-    async fn add_without_start(&mut self, slot: usize) -> Outcome {
+    /// Follows etcd's recipe for a lost quorum, and leaves the flag set.
+    async fn grow_from_forced_member(&mut self, incident: &mut Incident, slot: usize) -> Outcome {
+        incident.writer.shutdown().await;
+        let mut others = self.slots(|_| true);
+        others.retain(|other| *other != slot);
+        for &other in others.iter().rev() {
+            self.dismiss(other).await?;
+        }
+        self.stop(&[slot]).await?;
+        (self.hosts[slot].extra_flag, self.hosts[slot].is_seed) = (Some(FORCE_FLAG), true);
+        self.start(slot, State::Up);
+        self.await_serving(&[slot]).await?;
+        incident.wrong_flags.insert(slot);
+        self.has_incident = false;
+        self.readmit(&others).await?;
+        self.resume_incident(incident).await
+    }
+
+    async fn leave_stale_member(&mut self, incident: &mut Incident, old: usize) -> Outcome {
+        require(!self.has_host(|host| host.kind == Kind::Learner), "a free learner slot")?;
+        let new = self.create_host(Kind::Learner, self.hosts[old].program);
+        let url = self.hosts[old].addresses.client_url();
+        self.hosts[new].planned_flags.insert(CLIENT_URLS_FLAG.into(), url);
+        self.has_incident = false;
+        self.admit(new, Admission::MemberAdd).await?;
+        self.promote(new).await?;
+        let id = format!("{:x}", self.hosts[old].id);
+        (self.hosts[old].state, self.hosts[new].is_seed) = (State::Removed, true);
+        self.cut_off(old);
+        self.update_links();
+        self.change_members(&self.working_voters(), &["member", "remove", &id], "not found")
+            .await?;
+        incident.faults.push((Trouble::StaleMember, new));
+        incident.wrong_flags.insert(new);
+        self.resume_incident(incident).await
+    }
+
+    /// After a fault that has changed the members. Supervision has learned their IDs meanwhile.
+    async fn resume_incident(&mut self, incident: &mut Incident) -> Outcome {
+        self.dwell(DWELL).await?;
+        self.record_writes().await?;
+        self.has_incident = true;
+        self.survey_members(incident).await;
+        self.restart_writer(incident);
+        Ok(())
+    }
+
+    /// Notes how many writes each running member has, which a recovery from its files must keep.
+    async fn record_writes(&mut self) -> Outcome {
+        for slot in self.slots(|host| host.serves_keys() && host.is_working()) {
+            let verify = async |run: &mut Run| {
+                run.ledger.verify(&run.hosts[slot].client, &run.hosts[slot].name, false).await
+            };
+            self.hosts[slot].verified_writes = self.until(PATIENCE, verify).await?;
+        }
+        Ok(())
+    }
+
+    async fn miss_writes(&mut self, slot: usize) -> Outcome {
+        self.kill(slot).await?;
+        self.dwell(4 * DWELL).await?;
+        // After another fault the others may have no quorum, or an alarm that refuses reads.
+        for other in self.slots(|host| host.serves_keys() && host.is_working()) {
+            if let Ok(count) = self.ledger.verify(&self.probe(other), "", false).await {
+                self.hosts[other].verified_writes = count;
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_without_start(&mut self, incident: &mut Incident, slot: usize) -> Outcome {
         let name = self.hosts[slot].name.clone();
         let urls = format!("--peer-urls={}", self.hosts[slot].addresses.peer_url());
         let mut args = vec!["member", "add", &name, &urls];
         if !self.has_host(|host| host.kind == Kind::Learner) && self.rng.chance(40) {
             args.push("--learner");
         }
+        incident.unstarted_voters += usize::from(!args.contains(&"--learner"));
         self.change_members(&self.working_voters(), &args, "already exist").await.map(drop)
     }
 
@@ -154,7 +253,7 @@ impl Run {
             (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&field)).collect();
         assert!(!copies.is_empty(), "the database has the first key");
         for at in copies {
-            bytes[at + 2] ^= 1;
+            bytes[at + 2] ^= change_of(slot);
         }
         std::fs::write(path, bytes).expect("the database can be written");
         self.start(slot, State::Up);
@@ -169,10 +268,10 @@ impl Run {
 
     /// Whether a host's database has the changed value, which a leader's snapshot can spread.
     pub(super) fn has_changed_value(&self, slot: usize) -> bool {
-        let mut field = marker_field();
-        field[2] ^= 1;
+        let field = marker_field();
         let bytes = std::fs::read(self.hosts[slot].snap_dir().join("db")).unwrap_or_default();
-        bytes.windows(field.len()).any(|window| window == field)
+        let mut windows = bytes.windows(field.len());
+        windows.any(|it| it[..2] == field[..2] && it[2] != field[2] && it[3..] == field[3..])
     }
 
     async fn secede(&mut self, slot: usize, keeps_data: bool) -> Outcome {
@@ -197,24 +296,8 @@ impl Run {
         self.cut_links.extend(others.map(|other| [slot, other]));
     }
 
-    pub(super) fn reconnect(&mut self, slot: usize) {
-        self.cut_links.retain(|link| !link.contains(&slot));
-        self.update_links();
-    }
-
     fn destroy_disk(&mut self, slot: usize) {
         self.hosts[slot].wipe();
         self.hosts[slot].state = State::Stopped;
-    }
-
-    /// Repairs the network, the process and the key file of a host.
-    pub(super) fn repair_environment(&mut self, incident: &mut Incident, slot: usize) {
-        self.reconnect(slot);
-        if incident.wrong_keys.remove(&slot) {
-            self.hosts[slot].write_keys();
-        }
-        if self.hosts[slot].state == State::Paused {
-            self.end_outage(slot, State::Up);
-        }
     }
 }
