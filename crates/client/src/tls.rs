@@ -8,12 +8,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use retcd_api::certificates::{
-    Authorities, ServerVerifier, certified_key, handshake_error, read_file,
+    Authorities, ServerVerifier, certified_key, handshake_error, load_error, pem, read_file,
 };
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 
@@ -155,7 +154,7 @@ impl Tls {
             Some((cert, key)) => {
                 let (chain, key) = (cert.certificates()?, key.private_key()?);
                 let certified = certified_key(chain, key, &provider)
-                    .map_err(|error| bad("client certificate", error))?;
+                    .map_err(|error| bad("client certificate", load_error(&error)))?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
             }
         };
@@ -170,7 +169,7 @@ impl Tls {
         let authorities = match &self.ca {
             None => Authorities::of_system(),
             Some(ca) => Authorities::new(ca.certificates()?)
-                .map_err(|error| bad("CA certificate", error))?,
+                .map_err(|error| bad("CA certificate", load_error(&error)))?,
         };
         ServerVerifier::new(authorities, provider.clone())
             .map_err(|error| bad("CA certificate", error))
@@ -187,20 +186,18 @@ impl Pem {
     }
 
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
-        let text = self.read()?;
-        let certificates = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>();
-        match certificates {
-            Ok(certificates) if certificates.is_empty() => Err(Error::BadTls(match self {
+        let certificates = pem::certificates(&self.read()?);
+        if certificates.is_empty() {
+            return Err(Error::BadTls(match self {
                 Pem::File(path) => format!("no certificate in {}", path.display()),
                 Pem::Text(_) => format!("no certificate in {self:?}"),
-            })),
-            Ok(certificates) => Ok(certificates),
-            Err(error) => Err(bad("certificate", error)),
+            }));
         }
+        Ok(certificates)
     }
 
     fn private_key(&self) -> Result<PrivateKeyDer<'static>, Error> {
-        PrivateKeyDer::from_pem_slice(&self.read()?).map_err(|error| bad("private key", error))
+        pem::private_key(&self.read()?).map_err(|error| bad("private key", error))
     }
 }
 

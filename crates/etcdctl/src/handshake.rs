@@ -3,15 +3,16 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use retcd_api::certificates::{Authorities, ServerVerifier, certified_key, provider, read_file};
+use retcd_api::certificates::{
+    Authorities, ServerVerifier, certified_key, load_error, pem, provider, read_file,
+};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
@@ -45,10 +46,10 @@ impl Handshake {
         let config = if security.cert.is_empty() {
             builder.with_no_client_auth()
         } else {
-            let key = PrivateKeyDer::from_pem_slice(&read_file(security.key.as_ref())?)
-                .map_err(io::Error::other)?;
+            let key =
+                pem::private_key(&read_file(security.key.as_ref())?).map_err(io::Error::other)?;
             let identity = certified_key(read_certificates(&security.cert)?, key, &provider)
-                .map_err(io::Error::other)?;
+                .map_err(|error| io::Error::other(load_error(&error)))?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
         };
         let name = if security.server_name.is_empty() { host } else { &security.server_name };
@@ -71,8 +72,7 @@ impl Handshake {
 
 /// The certificates of a PEM file.
 pub(crate) fn read_certificates(file: &str) -> io::Result<Vec<CertificateDer<'static>>> {
-    let text = read_file(file.as_ref())?;
-    CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(io::Error::other)
+    Ok(pem::certificates(&read_file(file.as_ref())?))
 }
 
 #[derive(Debug)]

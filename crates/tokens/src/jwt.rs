@@ -11,18 +11,18 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{
-    self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair, UnparsedPublicKey,
-};
+use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use aws_lc_rs::{error::KeyRejected, hmac};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use parking_lot::RwLock;
+use retcd_api::certificates::{load_error, pem, provider};
 use retcd_api::error::RpcError;
-use rustls_pki_types::pem::{PemObject, SectionKind};
 use serde_json::{Value, json};
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::{SignatureScheme, sign};
 
-use super::der::{self, EcKey};
+use super::der;
 
 /// The most verified tokens that are remembered, and the longest. A full cache is emptied.
 const VERIFIED_TOKENS_MAX: usize = 4096;
@@ -142,12 +142,13 @@ enum Key {
 }
 
 struct PublicKey {
-    algorithm: &'static dyn signature::VerificationAlgorithm,
+    family: Family,
     bytes: Vec<u8>,
 }
 
 enum PrivateKey {
-    Rsa(RsaKeyPair, &'static dyn signature::RsaEncoding),
+    /// With the public key.
+    Rsa(Box<dyn sign::Signer>, Vec<u8>),
     Ecdsa(EcdsaKeyPair),
     Ed25519(Ed25519KeyPair),
 }
@@ -196,11 +197,7 @@ impl Signer {
             Key::Public(_, pair) => pair.as_ref().ok_or(Error::VerifyOnly)?,
         };
         match pair {
-            PrivateKey::Rsa(pair, encoding) => {
-                let mut signature = vec![0; pair.public_modulus_len()];
-                let signed = pair.sign(*encoding, &self.random, message, &mut signature);
-                signed.map(|()| signature).map_err(|_| Error::Sign)
-            }
+            PrivateKey::Rsa(signer, _) => signer.sign(message).map_err(|_| Error::Sign),
             PrivateKey::Ecdsa(pair) => {
                 let signature = pair.sign(&self.random, message).map_err(|_| Error::Sign)?;
                 Ok(signature.as_ref().to_vec())
@@ -237,9 +234,8 @@ impl Signer {
         let signature = BASE64.decode(signature).ok()?;
         match &self.key {
             Key::Secret(key) => hmac::verify(key, message.as_bytes(), &signature).ok()?,
-            Key::Public(PublicKey { algorithm, bytes }, _) => {
-                let key = UnparsedPublicKey::new(*algorithm, bytes);
-                key.verify(message.as_bytes(), &signature).ok()?;
+            Key::Public(PublicKey { family, bytes }, _) => {
+                family.verify(bytes, message.as_bytes(), &signature)?;
             }
         }
         let claims = parse(claims)?;
@@ -290,12 +286,12 @@ fn hmac_algorithm(method: Method) -> Option<hmac::Algorithm> {
 fn key_pair(options: &Options) -> Result<Key, Error> {
     use signature as s;
     let family = match options.method {
-        Method::Rs256 => Family::Rsa(&s::RSA_PKCS1_SHA256, &s::RSA_PKCS1_2048_8192_SHA256),
-        Method::Rs384 => Family::Rsa(&s::RSA_PKCS1_SHA384, &s::RSA_PKCS1_2048_8192_SHA384),
-        Method::Rs512 => Family::Rsa(&s::RSA_PKCS1_SHA512, &s::RSA_PKCS1_2048_8192_SHA512),
-        Method::Ps256 => Family::Rsa(&s::RSA_PSS_SHA256, &s::RSA_PSS_2048_8192_SHA256),
-        Method::Ps384 => Family::Rsa(&s::RSA_PSS_SHA384, &s::RSA_PSS_2048_8192_SHA384),
-        Method::Ps512 => Family::Rsa(&s::RSA_PSS_SHA512, &s::RSA_PSS_2048_8192_SHA512),
+        Method::Rs256 => Family::Rsa(SignatureScheme::RSA_PKCS1_SHA256),
+        Method::Rs384 => Family::Rsa(SignatureScheme::RSA_PKCS1_SHA384),
+        Method::Rs512 => Family::Rsa(SignatureScheme::RSA_PKCS1_SHA512),
+        Method::Ps256 => Family::Rsa(SignatureScheme::RSA_PSS_SHA256),
+        Method::Ps384 => Family::Rsa(SignatureScheme::RSA_PSS_SHA384),
+        Method::Ps512 => Family::Rsa(SignatureScheme::RSA_PSS_SHA512),
         Method::Es256 => {
             Family::Ecdsa(&s::ECDSA_P256_SHA256_FIXED_SIGNING, &s::ECDSA_P256_SHA256_FIXED)
         }
@@ -307,23 +303,17 @@ fn key_pair(options: &Options) -> Result<Key, Error> {
         }
         Method::EdDsa | Method::Hs256 | Method::Hs384 | Method::Hs512 => Family::Ed25519,
     };
-    let private = match &options.private_key {
-        Some(path) => family.private(&read_pem(path)?).map_err(|reason| unusable(path, &reason))?,
-        None => None,
-    };
-    let public = match &options.public_key {
-        Some(path) => {
-            Some(public_key(&read_pem(path)?).ok_or_else(|| unusable(path, "no public key"))?)
-        }
-        None => None,
-    };
+    let private = |path| family.private(&read(path)?).map_err(|reason| unusable(path, &reason));
+    let private = options.private_key.as_deref().map(private).transpose()?;
+    let public = |path| public_key(&read(path)?).ok_or_else(|| unusable(path, "no public key"));
+    let public = options.public_key.as_deref().map(public).transpose()?;
     let of_private = private.as_ref().map(PrivateKey::public);
     let bytes = match (public, of_private) {
         (None, None) => return Err(Error::NoKey),
         (Some(public), Some(own)) if public != own => return Err(Error::KeysDiffer),
         (Some(bytes), _) | (None, Some(bytes)) => bytes,
     };
-    Ok(Key::Public(PublicKey { algorithm: family.verification(), bytes }, private))
+    Ok(Key::Public(PublicKey { family, bytes }, private))
 }
 
 fn unusable(path: &Path, reason: &str) -> Error {
@@ -332,7 +322,8 @@ fn unusable(path: &Path, reason: &str) -> Error {
 
 /// The type of a key pair, with the algorithms of its method.
 enum Family {
-    Rsa(&'static dyn signature::RsaEncoding, &'static signature::RsaParameters),
+    /// Uses the cryptography of TLS, which has keys below 2048 bits.
+    Rsa(SignatureScheme),
     Ecdsa(
         &'static signature::EcdsaSigningAlgorithm,
         &'static signature::EcdsaVerificationAlgorithm,
@@ -341,71 +332,70 @@ enum Family {
 }
 
 impl Family {
-    fn verification(&self) -> &'static dyn signature::VerificationAlgorithm {
-        match self {
-            Family::Rsa(_, parameters) => *parameters,
+    /// Returns `None` unless the signature is valid.
+    fn verify(&self, key: &[u8], message: &[u8], signed: &[u8]) -> Option<()> {
+        let algorithm: &dyn signature::VerificationAlgorithm = match self {
+            Family::Rsa(scheme) => {
+                let mapping = provider().signature_verification_algorithms.mapping;
+                let (_, algorithms) = mapping.iter().find(|(known, _)| known == scheme)?;
+                return algorithms.first()?.verify_signature(key, message, signed).ok();
+            }
             Family::Ecdsa(_, algorithm) => *algorithm,
             Family::Ed25519 => &signature::ED25519,
-        }
+        };
+        UnparsedPublicKey::new(algorithm, key).verify(message, signed).ok()
     }
 
-    /// Parses the section of a private key file.
-    fn private(&self, (kind, der): &(SectionKind, Vec<u8>)) -> Result<Option<PrivateKey>, String> {
-        let rejected = |error: KeyRejected| error.to_string();
-        let pair = match (self, kind) {
-            (Family::Rsa(encoding, _), SectionKind::RsaPrivateKey) => {
-                PrivateKey::Rsa(RsaKeyPair::from_der(der).map_err(rejected)?, *encoding)
+    /// Parses a private key file. As in Go's JWT library, the PEM label does not count.
+    fn private(&self, text: &[u8]) -> Result<PrivateKey, String> {
+        let key = pem::blocks(text).iter().find_map(pem::Block::private_key);
+        let key = key.map_or_else(|| pem::private_key(text), Ok).map_err(|it| it.to_string())?;
+        let rejected = |error: KeyRejected| format!("it does not fit the sign method: {error}");
+        match self {
+            Family::Rsa(scheme) => rsa_key(key, *scheme),
+            Family::Ecdsa(algorithm, _) => {
+                let pair = EcdsaKeyPair::from_private_key_der(algorithm, key.secret_der());
+                pair.map(PrivateKey::Ecdsa).map_err(rejected)
             }
-            (Family::Rsa(encoding, _), SectionKind::PrivateKey) => {
-                PrivateKey::Rsa(RsaKeyPair::from_pkcs8(der).map_err(rejected)?, *encoding)
+            Family::Ed25519 => {
+                let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(key.secret_der());
+                pair.map(PrivateKey::Ed25519).map_err(rejected)
             }
-            (Family::Ecdsa(algorithm, _), SectionKind::EcPrivateKey | SectionKind::PrivateKey) => {
-                let is_wrapped = *kind == SectionKind::PrivateKey;
-                let inner = if is_wrapped { der::private_key(der) } else { Some(&der[..]) };
-                let EcKey { private, public } =
-                    inner.and_then(EcKey::parse).ok_or("not both halves of a key")?;
-                let pair =
-                    EcdsaKeyPair::from_private_key_and_public_key(algorithm, private, public);
-                PrivateKey::Ecdsa(pair.map_err(rejected)?)
-            }
-            (Family::Ed25519, SectionKind::PrivateKey) => PrivateKey::Ed25519(
-                Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).map_err(rejected)?,
-            ),
-            (_, kind) => return Err(format!("it has a {kind:?}")),
-        };
-        Ok(Some(pair))
+        }
     }
+}
+
+fn rsa_key(key: PrivateKeyDer<'static>, scheme: SignatureScheme) -> Result<PrivateKey, String> {
+    let key = provider()
+        .key_provider
+        .load_private_key(key)
+        .map_err(|error| format!("{}; an RSA key needs 1024 to 8192 bits", load_error(&error)))?;
+    let public = key.public_key().and_then(|info| der::public_key(&info).map(<[u8]>::to_vec));
+    let pair = key.choose_scheme(&[scheme]).zip(public);
+    let (signer, public) = pair.ok_or("its type or size does not fit the sign method")?;
+    Ok(PrivateKey::Rsa(signer, public))
 }
 
 impl PrivateKey {
     fn public(&self) -> Vec<u8> {
         match self {
-            PrivateKey::Rsa(pair, _) => pair.public_key().as_ref().to_vec(),
+            PrivateKey::Rsa(_, public) => public.clone(),
             PrivateKey::Ecdsa(pair) => pair.public_key().as_ref().to_vec(),
             PrivateKey::Ed25519(pair) => pair.public_key().as_ref().to_vec(),
         }
     }
 }
 
-/// Parses the section of a public key file, which may be a certificate.
-fn public_key((kind, der): &(SectionKind, Vec<u8>)) -> Option<Vec<u8>> {
-    match kind {
-        SectionKind::Certificate => der::certified_key(der),
-        SectionKind::PublicKey => der::public_key(der),
-        _ => None,
-    }
-    .map(<[u8]>::to_vec)
+/// Parses a public key file, which may have a certificate. The PEM label does not count.
+fn public_key(text: &[u8]) -> Option<Vec<u8>> {
+    let forms = [der::public_key, der::certified_key, der::rsa_public_key];
+    let key =
+        |block: &pem::Block| forms.iter().find_map(|form| form(&block.der).map(<[u8]>::to_vec));
+    pem::blocks(text).iter().find_map(key)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
     fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })
-}
-
-/// The first section of a PEM file.
-fn read_pem(path: &Path) -> Result<(SectionKind, Vec<u8>), Error> {
-    let text = read(path)?;
-    let section = <(SectionKind, Vec<u8>) as PemObject>::from_pem_slice(&text);
-    section.map_err(|error| unusable(path, &error.to_string()))
 }
 
 #[cfg(test)]
@@ -464,6 +454,21 @@ mod tests {
         assert!(matches!(signer("ES256", None, None), Err(Error::NoKey)));
         assert!(matches!(signer("RS256", None, Some(&b)), Err(Error::Key { .. })));
         assert!(matches!(signer("ES256", None, Some(Path::new("/none"))), Err(Error::Read { .. })));
+    }
+
+    #[test]
+    fn the_labels_of_key_files_do_not_count() {
+        let keys = TestKeys::new();
+        for (method, name) in [("ES256", "p256"), ("EdDSA", "ed25519"), ("PS256", "rsa")] {
+            let [public, private] = ["pub", "key"].map(|kind| keys.path(name, kind));
+            for path in [&public, &private] {
+                let text = fs::read_to_string(path).unwrap();
+                let text = text.replace("PUBLIC KEY", "KEY").replace("PRIVATE KEY", "KEY");
+                fs::write(path, format!("a comment\r\n{text}")).unwrap();
+            }
+            let signer = signer(method, Some(&public), Some(&private)).unwrap();
+            assert!(signer.verify(&signer.sign("u", 1).unwrap(), SystemTime::now()).is_some());
+        }
     }
 
     #[test]

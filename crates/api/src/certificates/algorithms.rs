@@ -1,8 +1,12 @@
 //! Algorithm identifiers and public keys, as Go's parser checks them.
 
+use std::ops::RangeInclusive;
+
 use aws_lc_rs::signature::{self, ParsedPublicKey};
+use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::alg_id;
 
+use crate::certificates::Certificate;
 use crate::certificates::certificate::{natural, small_number};
 use crate::certificates::der::{Elements, INTEGER, OID, SEQUENCE, element};
 
@@ -15,6 +19,61 @@ const ELLIPTIC_CURVE: &[u8] = b"\x2a\x86\x48\xce\x3d\x02\x01";
 const P224: &[u8] = b"\x2b\x81\x04\x00\x21";
 /// 1.3.101.112
 const ED25519: &[u8] = b"\x2b\x65\x70";
+
+/// The key sizes that are accepted. Go before 1.24 has no lower limit.
+const RSA_BITS: RangeInclusive<usize> = 1024..=8192;
+/// Refused signature algorithms, with their names in Go. Go before 1.18 accepts those with SHA-1.
+const INSECURE: [(&[u8], &str); 6] = [
+    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x02", "MD2-RSA"),
+    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x04", "MD5-RSA"),
+    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x05", "SHA1-RSA"),
+    (b"\x2b\x0e\x03\x02\x1d", "SHA1-RSA"),
+    (b"\x2a\x86\x48\xce\x3d\x04\x01", "ECDSA-SHA1"),
+    (b"\x2a\x86\x48\xce\x38\x04\x03", "DSA-SHA1"),
+];
+
+#[doc(hidden)]
+impl Certificate {
+    /// Describes the algorithm of its signature, if that is refused whoever the issuer is.
+    pub fn refused_signature(&self, algorithms: &WebPkiSupportedAlgorithms) -> Option<String> {
+        let algorithm = &self.signature.algorithm;
+        if algorithms.all.iter().any(|known| known.signature_alg_id().as_ref() == algorithm) {
+            return None;
+        }
+        let oid = Identifier::read(algorithm)?.oid;
+        Some(match INSECURE.iter().find(|(known, _)| *known == oid) {
+            Some((_, name)) => format!("insecure algorithm {name}"),
+            None => "unsupported algorithm (use SHA-256, SHA-384 or SHA-512 with RSA or ECDSA, or \
+                     Ed25519; RSA-PSS needs a salt as long as the hash)"
+                .to_owned(),
+        })
+    }
+
+    /// Describes its key, if no signature of such a key is accepted.
+    pub fn refused_key(&self) -> Option<String> {
+        let Identifier { oid, parameters } = Identifier::read(&self.key.algorithm)?;
+        match oid {
+            RSA => {
+                let mut numbers = Elements(Elements(&self.key.bits).expect_tag(SEQUENCE)?);
+                let modulus = natural(numbers.expect_tag(INTEGER)?)?;
+                let bits = 8 * modulus.len() - modulus.first()?.leading_zeros() as usize;
+                let (min, max) = (RSA_BITS.start(), RSA_BITS.end());
+                (!RSA_BITS.contains(&bits))
+                    .then(|| format!("an RSA key of {bits} bits, outside of {min} to {max}"))
+            }
+            ELLIPTIC_CURVE if parameters == Some((OID, P224)) => {
+                Some("a key on the unsupported curve P-224".to_owned())
+            }
+            ELLIPTIC_CURVE | ED25519 => None,
+            _ => Some("a key of another type than RSA, ECDSA or Ed25519".to_owned()),
+        }
+    }
+
+    /// Whether its issuer has its own name, as a root CA does.
+    pub fn is_self_issued(&self) -> bool {
+        self.issuer == self.subject
+    }
+}
 
 struct Identifier<'a> {
     oid: &'a [u8],

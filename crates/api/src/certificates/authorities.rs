@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use tokio_rustls::rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
+use tokio_rustls::rustls::{DistinguishedName, Error, RootCertStore};
 
 use crate::certificates::Certificate;
 use crate::certificates::chain::Judge;
@@ -24,9 +24,8 @@ impl Authorities {
     /// # Errors
     /// The first one that is no certificate.
     pub fn new(given: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
-        let trusted: Option<Vec<_>> =
-            given.into_iter().map(|given| Certificate::read(&given)).collect();
-        Ok(Self::of(trusted.ok_or(CertificateError::BadEncoding)?, false))
+        let trusted: Result<_, _> = given.into_iter().map(|given| Refusal::read(&given)).collect();
+        Ok(Self::of(trusted?, false))
     }
 
     /// Those that the system trusts. They are looked up once per process: there are hundreds.
@@ -69,9 +68,9 @@ impl Authorities {
         algorithms: &WebPkiSupportedAlgorithms,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let own = Certificate::read(own).ok_or(Refusal::Malformed)?;
-        let intermediates: Option<Vec<_>> = sent.iter().map(|der| Certificate::read(der)).collect();
-        let intermediates = &intermediates.ok_or(Refusal::Malformed)?;
+        let own = Refusal::read(own)?;
+        let intermediates: Result<Vec<_>, _> = sent.iter().map(|der| Refusal::read(der)).collect();
+        let intermediates = &intermediates?;
         Ok(Judge { authorities: self, intermediates, server_name, algorithms, now }.judge(&own)?)
     }
 

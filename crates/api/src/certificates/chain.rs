@@ -125,8 +125,14 @@ impl<'a> Search<'a> {
                 return Err(Refusal::TooManySignatures);
             }
             self.signatures += 1;
-            let is_repeated = is_in_chain(signer, chain);
-            if is_repeated || !last.is_signed_by(signer, self.judge.algorithms) {
+            if is_in_chain(signer, chain) {
+                continue;
+            }
+            if let Err(refusal) = last.check_signed_by(signer, self.judge.algorithms) {
+                // The refusal of a signer that has passed this check says more.
+                if reason == Refusal::UnknownAuthority {
+                    reason = refusal;
+                }
                 continue;
             }
             if let Err(refusal) = self.judge.check_signer(signer, is_trusted, chain.len() - 1) {

@@ -36,6 +36,18 @@ pub fn handshake_error(error: &Error) -> String {
     format!("tls: {words}")
 }
 
+/// Why one's own certificate or key, or a CA's certificate, cannot be loaded.
+pub fn load_error(error: &Error) -> String {
+    match error {
+        Error::General(reason) => reason.clone(),
+        Error::InconsistentKeys(_) => "private key does not match public key".to_owned(),
+        other => {
+            let text = handshake_error(other);
+            text.split_once("x509: ").map_or(&*text, |(_, words)| words).to_owned()
+        }
+    }
+}
+
 fn certificate(error: &CertificateError) -> String {
     let words = match error {
         CertificateError::UnknownIssuer => "certificate signed by unknown authority".to_owned(),

@@ -16,6 +16,8 @@ mod go_errors;
 mod identity;
 mod names;
 mod p521;
+#[doc(hidden)]
+pub mod pem;
 mod policies;
 mod provider;
 mod refusal;
@@ -32,7 +34,7 @@ pub use certificate::{Certificate, Purpose};
 #[doc(hidden)]
 pub use files::read_file;
 #[doc(hidden)]
-pub use go_errors::{handshake_error, other_host};
+pub use go_errors::{handshake_error, load_error, other_host};
 pub use identity::certified_key;
 pub use names::Names;
 pub use provider::provider;

@@ -5,10 +5,15 @@ use std::time::Duration;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::{CertificateError, Error};
 
+use crate::certificates::Certificate;
+use crate::certificates::der::{Elements, INTEGER, SEQUENCE};
+
 /// Each has its alert, which the other side receives, and its words, which are Go's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Refusal {
     Malformed,
+    /// Go accepts such a certificate before 1.23.
+    NegativeSerial,
     UnknownRules,
     /// In seconds since 1970, as the next one.
     NotYet {
@@ -20,6 +25,12 @@ pub(super) enum Refusal {
         until: i64,
     },
     UnknownAuthority,
+    /// The certificate with this common name is signed with the described algorithm.
+    Algorithm(String, String),
+    /// The certificate with this common name has the described key.
+    Key(String, String),
+    /// The issuer with this common name has signed, but is not marked as a CA that may.
+    IssuerMayNotSign(String),
     TooManySignatures,
     /// It has signed others without being an authority.
     NoAuthority,
@@ -30,6 +41,25 @@ pub(super) enum Refusal {
     Name(String),
     /// The certificate does not name the server. The whole text.
     Host(String),
+}
+
+impl Refusal {
+    /// Reads a certificate, or explains why it cannot be read.
+    pub(super) fn read(der: &[u8]) -> Result<Certificate, Refusal> {
+        let serial = || {
+            let body = Elements(Elements(der).expect_tag(SEQUENCE)?).expect_tag(SEQUENCE)?;
+            Elements(body).find(|(tag, _)| *tag == INTEGER)?.1.first().copied()
+        };
+        Certificate::read(der).ok_or_else(|| match serial() {
+            Some(0x80..) => Refusal::NegativeSerial,
+            _ => Refusal::Malformed,
+        })
+    }
+
+    /// The refusal of a certificate's key, if there is one.
+    pub(super) fn of_key(certificate: &Certificate) -> Option<Refusal> {
+        Some(Refusal::Key(certificate.names.common_name.clone(), certificate.refused_key()?))
+    }
 }
 
 impl From<Refusal> for Error {
@@ -49,6 +79,15 @@ impl From<Refusal> for Error {
             Refusal::UnknownAuthority => return CertificateError::UnknownIssuer.into(),
             Refusal::Malformed => return CertificateError::BadEncoding.into(),
             Refusal::UnknownRules => return CertificateError::UnhandledCriticalExtension.into(),
+            Refusal::NegativeSerial => "malformed certificate: negative serial number".to_owned(),
+            Refusal::Algorithm(name, algorithm) => {
+                format!("cannot verify signature of certificate {name:?}: {algorithm}")
+            }
+            Refusal::Key(name, key) => format!("certificate {name:?} has {key}"),
+            Refusal::IssuerMayNotSign(name) => format!(
+                "certificate signed by unknown authority (its issuer {name:?} lacks CA:TRUE or the \
+                 key usage keyCertSign)"
+            ),
             Refusal::TooManySignatures => {
                 "signature check attempts limit reached while verifying certificate chain"
                     .to_owned()

@@ -9,21 +9,32 @@ use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, PeerM
 
 use crate::certificates::Certificate;
 use crate::certificates::certificate::{PublicKey, Signature};
+use crate::certificates::refusal::Refusal;
 
 impl Certificate {
-    /// Whether the other one may sign certificates and has signed this one.
-    pub(super) fn is_signed_by(
+    /// Checks that the other one may sign certificates and has signed this one.
+    pub(super) fn check_signed_by(
         &self,
         signer: &Certificate,
         algorithms: &WebPkiSupportedAlgorithms,
-    ) -> bool {
+    ) -> Result<(), Refusal> {
+        if !self.signature.is_by(&signer.key, algorithms) {
+            return Err(match self.refused_signature(algorithms) {
+                Some(algorithm) => Refusal::Algorithm(self.names.common_name.clone(), algorithm),
+                None => Refusal::of_key(signer).unwrap_or(Refusal::UnknownAuthority),
+            });
+        }
         let extensions = &signer.extensions;
         let is_authority = match extensions.authority {
             Some(authority) => authority.is_authority,
             // Older versions have nothing that could say so.
             None => signer.version < 3,
         };
-        is_authority && !extensions.may_not_sign && self.signature.is_by(&signer.key, algorithms)
+        if is_authority && !extensions.may_not_sign {
+            Ok(())
+        } else {
+            Err(Refusal::IssuerMayNotSign(signer.names.common_name.clone()))
+        }
     }
 }
 
@@ -45,7 +56,7 @@ pub fn verify_tls12(
     signed: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let key = Certificate::read(certificate).ok_or(CertificateError::BadEncoding)?.key;
+    let key = usable_key(certificate)?;
     let (_, offered) = algorithms
         .mapping
         .iter()
@@ -69,7 +80,13 @@ pub fn verify_tls13(
     signed: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let key = Certificate::read(certificate).ok_or(CertificateError::BadEncoding)?.key;
+    let key = usable_key(certificate)?;
     let info = SubjectPublicKeyInfoDer::from(key.info);
     verify_tls13_signature_with_raw_key(message, &info, signed, algorithms)
+}
+
+/// The key of a certificate, unless its type or size is refused.
+pub(super) fn usable_key(certificate: &CertificateDer<'_>) -> Result<PublicKey, Refusal> {
+    let certificate = Refusal::read(certificate)?;
+    Refusal::of_key(&certificate).map_or(Ok(certificate.key), Err)
 }

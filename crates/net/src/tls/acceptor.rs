@@ -7,12 +7,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use retcd_api::certificates::{Authorities, Certificate, Names, revoked_serials};
+use retcd_api::certificates::{Authorities, Certificate, Names, pem, revoked_serials};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::{Acceptor as HelloReader, NoServerSessionStorage};
 use tokio_rustls::rustls::{ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::server::TlsStream;
@@ -254,11 +253,13 @@ fn serials(text: &[u8]) -> Option<HashSet<Vec<u8>>> {
         let serials = revoked_serials(der)?;
         Some(serials.into_iter().map(<[u8]>::to_vec).collect::<Vec<_>>())
     };
-    if !text.starts_with(b"-----BEGIN") {
+    let mut lists = pem::blocks(text);
+    lists.retain(|block| block.label == "X509 CRL");
+    // A list that is skipped as malformed may name any certificate.
+    let begun = String::from_utf8_lossy(text).matches("-----BEGIN X509 CRL").count();
+    if lists.is_empty() || lists.len() < begun {
         return owned(text).map(HashSet::from_iter);
     }
-    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text).collect();
-    let lists = lists.ok().filter(|lists| !lists.is_empty())?;
-    let all: Option<Vec<Vec<Vec<u8>>>> = lists.iter().map(|list| owned(list)).collect();
+    let all: Option<Vec<Vec<Vec<u8>>>> = lists.iter().map(|list| owned(&list.der)).collect();
     Some(all?.into_iter().flatten().collect())
 }

@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use retcd_api::certificates::{Certificate, Names, certified_key};
+use retcd_api::certificates::pem::{self, KeyError};
+use retcd_api::certificates::{Certificate, Names, certified_key, load_error};
 use tokio_rustls::rustls::client::ResolvesClientCert;
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{Error as RustlsError, SignatureScheme};
@@ -71,19 +70,24 @@ fn certify(
     key: &[u8],
     provider: &CryptoProvider,
 ) -> Result<Arc<CertifiedKey>, Error> {
-    let chain = certificates(cert_file, cert)?;
+    let chain = pem::certificates(cert);
+    if chain.is_empty() && pem::private_key(cert).is_ok() {
+        let reason = "it has only a private key; PEM inputs may have been switched".to_owned();
+        return Err(Error::Unreadable { what: "certificate", path: cert_file.to_owned(), reason });
+    }
     if chain.is_empty() {
         return Err(Error::NoPem("certificate"));
     }
-    // The parser's error could quote the file, which is a secret.
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| Error::NoPem("key"))?;
+    let bad_key = |reason| Error::Unreadable { what: "private key", path: key_file.into(), reason };
+    let key = pem::private_key(key).map_err(|error| match error {
+        KeyError::NoBlock => Error::NoPem("key"),
+        other => bad_key(other.to_string()),
+    })?;
     certified_key(chain, key, provider).map_err(|error| match error {
         RustlsError::InconsistentKeys(_) => Error::Mismatch,
-        RustlsError::General(reason) => {
-            Error::Unreadable { what: "private key", path: key_file.to_owned(), reason }
-        }
+        RustlsError::General(reason) => bad_key(reason),
         other => {
-            let reason = other.to_string();
+            let reason = load_error(&other);
             Error::Unreadable { what: "certificate", path: cert_file.to_owned(), reason }
         }
     })
@@ -91,7 +95,7 @@ fn certify(
 
 /// The names in the first certificate of a PEM file.
 pub fn names(cert_file: &Path) -> Result<Names, Error> {
-    let chain = certificates(cert_file, &read(cert_file)?)?;
+    let chain = pem::certificates(&read(cert_file)?);
     let certificate = chain.first().ok_or(Error::NoPem("certificate"))?;
     let read = Certificate::read(certificate).ok_or_else(|| Error::Unreadable {
         what: "certificate",
@@ -99,13 +103,6 @@ pub fn names(cert_file: &Path) -> Result<Names, Error> {
         reason: "it is malformed".to_owned(),
     })?;
     Ok(read.names)
-}
-
-/// All certificates of a PEM file.
-pub(super) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| {
-        Error::Unreadable { what: "certificate", path: path.to_owned(), reason: error.to_string() }
-    })
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {

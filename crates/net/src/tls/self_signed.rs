@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(mode & 0o777, KEY_MODE);
 
         let pem = fs::read(&made.cert_file).unwrap();
-        let read = super::super::identity::certificates(&made.cert_file, &pem).unwrap();
+        let read = retcd_api::certificates::pem::certificates(&pem);
         let names = Certificate::read(&read[0]).unwrap().names;
         assert_eq!((&*names.common_name, &*names.dns_names), ("", &["localhost".to_owned()][..]));
         assert_eq!(names.ip_addresses, [IpAddr::from([127, 0, 0, 1])]);

@@ -418,6 +418,8 @@ fn half_settings_are_refused() {
     authority.sign("other", &[]);
     let mixed = Settings { key_file: authority.path("other.key"), ..whole.clone() };
     assert_eq!(refused(&mixed), "tls: private key does not match public key");
+    let swapped = Settings { cert_file: whole.key_file.clone(), ..whole.clone() };
+    assert!(refused(&swapped).ends_with("PEM inputs may have been switched"));
     let empty = Settings { trusted_ca_file: Path::new("/dev/null").to_owned(), ..whole };
     assert_eq!(refused(&empty), "no certificate in /dev/null");
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-use retcd_api::certificates::Authorities;
+use retcd_api::certificates::{Authorities, load_error, pem};
 
 use super::settings::is_none;
 use super::{Error, Settings, identity};
@@ -65,14 +65,15 @@ fn read_changed(path: &Path, known: &[u8]) -> Result<Option<(Vec<u8>, Authoritie
     if text == known {
         return Ok(None);
     }
-    let given = identity::certificates(path, &text)?;
+    let unreadable = |reason| Error::Unreadable { what: "certificate", path: path.into(), reason };
+    // A file that is being replaced must not shorten the list of trusted CAs.
+    if !known.is_empty() && pem::is_truncated(&text) {
+        return Err(unreadable("the file is truncated".to_owned()));
+    }
+    let given = pem::certificates(&text);
     if given.is_empty() {
         return Err(Error::NoAuthority(path.to_owned()));
     }
-    let authorities = Authorities::new(given).map_err(|error| Error::Unreadable {
-        what: "certificate",
-        path: path.to_owned(),
-        reason: error.to_string(),
-    })?;
+    let authorities = Authorities::new(given).map_err(|error| unreadable(load_error(&error)))?;
     Ok(Some((text, authorities)))
 }
