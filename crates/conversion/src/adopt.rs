@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! 1  db.tmp.convert    our database, converted from etcd's, complete and durable
-//! 2  db.bbolt          a second name (hard link) of etcd's file
-//! 3  db                replaced by our database
+//! 2  db.bbolt          a second name (hard link) of etcd's file, or else a copy of it
+//! 3  db                replaced by our database, after that was opened as a member opens it
 //! ```
 //!
 //! After a crash before the last step `db` is still etcd's file, and the next start converts it again. Log and `.snap`
@@ -11,16 +11,19 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use retcd_api::raftpb::Entry;
 use retcd_api::walpb;
-use retcd_storage::backend::{Loader, Options};
+use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::{Layout, is_bbolt};
 
 use crate::check::Found;
 use crate::{BboltFile, Error, SnapshotAndLog, Version, convert};
+
+/// The incomplete copy of etcd's file. Both etcd and retcd remove `db.tmp.*` at their start.
+const COPY_SUFFIX: &str = ".tmp.keep";
 
 /// Steps of the migration. Tests simulate a crash after each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,11 +72,19 @@ pub(crate) fn adopt_in_steps(
     check_storage_version(&path, &found)?;
     loader.finish()?;
     reached(Step::Converted)?;
-    let kept = keep(&path)?;
-    sync_dir(&layout.snap_dir())?;
-    reached(Step::Kept)?;
-    std::fs::rename(&new, &path).map_err(Error::io("rename", &new))?;
-    sync_dir(&layout.snap_dir())?;
+    let mut replace = || -> Result<_, Error> {
+        let kept = keep(&path)?;
+        sync_dir(&layout.snap_dir())?;
+        reached(Step::Kept)?;
+        LmdbBackend::open_as(&new, &path, options.clone())?;
+        Ok(kept)
+    };
+    let kept = replace().inspect_err(|_| {
+        // etcd may need the space. The first error is returned.
+        for leftover in [new.clone(), with_suffix(&new, "-lock"), with_suffix(&path, COPY_SUFFIX)] {
+            let _ = std::fs::remove_file(leftover);
+        }
+    })?;
     reached(Step::Replaced)?;
     tracing::info!(
         path = %path.display(),
@@ -97,7 +108,7 @@ pub fn check_storage_version(path: &Path, found: &Found) -> Result<(), Error> {
     Err(Error::TooNew { path: path.to_path_buf(), version: text.clone(), known: Version::NEWEST })
 }
 
-/// Creates a hard link to etcd's file: `db.bbolt`, with a number if an older file has that name.
+/// Links or copies etcd's file to `db.bbolt`, with a number if an older file has that name.
 fn keep(path: &Path) -> Result<PathBuf, Error> {
     let inode = |path: &Path| path.metadata().map(|metadata| metadata.ino());
     let own = inode(path).map_err(Error::io("inspect", path))?;
@@ -109,10 +120,24 @@ fn keep(path: &Path) -> Result<PathBuf, Error> {
             Ok(()) => return Ok(kept),
             // Created by an earlier start, which then crashed.
             Err(_) if inode(&kept).is_ok_and(|inode| inode == own) => return Ok(kept),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
-            Err(error) => return Err(Error::io("link", &kept)(error)),
+            Err(_) if kept.symlink_metadata().is_ok() => number += 1,
+            Err(error) => {
+                tracing::info!(%error, "cannot link the etcd database; copying it instead");
+                return copy(path, &kept).map_err(Error::io("copy", path)).map(|()| kept);
+            }
         }
     }
+}
+
+/// The copy gets its name only when it is complete and durable.
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let temporary = with_suffix(from, COPY_SUFFIX);
+    // `fs::copy` would set the mode, which file systems without hard links often refuse.
+    let mut options = File::options();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    io::copy(&mut File::open(from)?, &mut file)?;
+    file.sync_all()?;
+    std::fs::rename(&temporary, to)
 }
 
 /// etcd's file of the last conversion, unless the operator has deleted it.

@@ -115,6 +115,13 @@ pub enum Error {
     Gap { dir: PathBuf, applied: u64 },
 
     #[error(
+        "the log in {} ends at entry {last}, but the database has entry {applied}, so etcd could vote against acknowledged \
+         writes: check --wal-dir, or replace the member. If the cluster is lost, export the result of `etcdutl recover`",
+        dir.display()
+    )]
+    LogBehind { dir: PathBuf, last: u64, applied: u64 },
+
+    #[error(
         "the log in {} has entries newer than the database that need etcd {needed}, which is above {target}: start and stop the \
          member once",
         dir.display()

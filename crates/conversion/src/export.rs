@@ -113,6 +113,11 @@ impl Export {
         let is_log_end_lost = salvage(&RealFs, &from.wal_dir(), durable.index, keys)?.is_end_lost;
         let log = Log::read(&from.wal_dir(), durable.index, keys)?;
         let membership = Membership::read(&state)?.lowered_to(etcd.version);
+        // The member may have lost votes and acknowledged entries too, which the export would hide.
+        if log.last_index < durable.index && membership.members().len() > 1 {
+            let (dir, last, applied) = (from.wal_dir(), log.last_index, durable.index);
+            return Err(Error::LogBehind { dir, last, applied });
+        }
         let (facts, has_dropped_limits) =
             facts(&state, membership.members(), &log.entries, destination)?;
         let is_rollback = origin.is_some() && target.version.is_none();
@@ -257,23 +262,26 @@ fn write_log(
 }
 
 /// The log after the applied index of the database.
+#[derive(Default)]
 struct Log {
     metadata: Vec<u8>,
     hard_state: HardState,
     entries: Vec<Entry>,
+    /// The highest index of any entry or snapshot in the log.
+    last_index: u64,
 }
 
 impl Log {
     fn read(dir: &Path, applied: u64, keys: &Keys) -> Result<Self, Error> {
         let mut reader = Reader::open(&RealFs, dir)?;
-        let mut log =
-            Log { metadata: Vec::new(), hard_state: HardState::default(), entries: Vec::new() };
+        let mut log = Log::default();
         while let Some(item) = reader.next_item()? {
             match item.kind {
                 RecordType::Metadata => log.metadata = item.data.to_vec(),
                 RecordType::State => log.hard_state = item.hard_state()?,
                 RecordType::Entry => log.add(item.entry(keys)?, dir, applied)?,
-                RecordType::Snapshot | RecordType::Crc => {}
+                RecordType::Snapshot => log.last_index = log.last_index.max(item.snapshot()?.index),
+                RecordType::Crc => {}
             }
         }
         // The member has stopped before it installed a received database.
@@ -285,6 +293,7 @@ impl Log {
 
     /// An entry replaces one of the same index and all after it.
     fn add(&mut self, entry: Entry, dir: &Path, applied: u64) -> Result<(), Error> {
+        self.last_index = self.last_index.max(entry.index);
         let Some(position) = entry.index.checked_sub(applied + 1) else {
             self.entries.clear();
             return Ok(());

@@ -3,18 +3,20 @@
 //! ```text
 //! 1  snap/export/, wal/export/   etcd's files are staged, each on its final file system
 //! 2  snap/export/ready           the staged database is renamed: the commit point
-//! 3  snap/*.snap, wal/*.wal      the old files are removed, and the staged ones are linked
+//! 3  wal/*.wal, snap/*.snap      in each directory the old files are removed, `export/cleared`
+//!                                records that, and the staged files are moved up
 //! 4  snap/db                     replaced by snap/export/ready
 //! ```
 //!
-//! Before step 2 the member's files are unchanged. After it, the next export or start of retcd
-//! repeats steps 3 and 4. etcd cannot start before step 4, since it cannot open the database.
+//! Before step 2 the member's files are unchanged, and each operation of the later steps has been
+//! tried. After it, the next export or start of retcd completes steps 3 and 4. etcd cannot start
+//! before step 4, since it cannot open the database.
 
 use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
-use retcd_storage::data_dir::{DataDir, Layout};
+use retcd_storage::data_dir::{DataDir, Layout, check_removable};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Access, Fs, RealFs};
 use retcd_storage::wal;
@@ -24,6 +26,8 @@ use crate::export::{Export, Exported, Target};
 use crate::{BboltFile, Error, buckets, origin};
 
 const STAGING: &str = "export";
+/// In a staging directory: the segments or snapshots in its parent are no longer the old ones.
+const CLEARED: &str = "cleared";
 /// The endings of the files that an export replaces.
 const REPLACED: [&str; 7] =
     [".wal", ".newest", ".tmp", ".snap", ".snap.lmdb", ".snap.part", "-lock"];
@@ -49,13 +53,14 @@ pub(crate) fn export_in_steps(
     finish_export(dir)?;
     let export = Export::prepare(layout, target, &layout.snap_dir(), keys)?;
     check_log_is_own(layout, &export)?;
-    let database = stage(layout, &export).inspect_err(|_| {
+    let staged = stage(layout, &export).and_then(|it| try_replacement(layout).map(|()| it));
+    let database = staged.inspect_err(|_| {
         // The first error is returned.
         let _ = remove_staging(layout);
     })?;
     let exported = export.into_summary();
     checkpoint()?;
-    std::fs::rename(&database, ready(layout)).map_err(Error::io("rename", &database))?;
+    rename(&database, &ready(layout))?;
     replace(layout, checkpoint)?;
     checkpoint()?;
     remove_staging(layout)?;
@@ -118,6 +123,7 @@ fn stage(layout: &Layout, export: &Export) -> Result<PathBuf, Error> {
     for (parent, dir) in parents.iter().zip(&dirs) {
         RealFs.create_dir_all(dir).map_err(Error::io("create", dir))?;
         set_owner(dir)?;
+        remove_if_present(&dir.join(CLEARED))?;
         sync_dir(parent)?;
     }
     let database = export.write(&dirs[0], &dirs[1])?;
@@ -129,31 +135,49 @@ fn stage(layout: &Layout, export: &Export) -> Result<PathBuf, Error> {
     Ok(database)
 }
 
+/// Tries each kind of operation of [`replace`] where it will happen, without changing the member.
+fn try_replacement(layout: &Layout) -> Result<(), Error> {
+    for dir in [layout.wal_dir(), layout.snap_dir()] {
+        let (staged, moved) = (dir.join(STAGING).join("trial"), dir.join("export.tmp"));
+        // The second rename replaces a file.
+        let tried = (0..2).try_for_each(|_| create(&staged).and_then(|()| rename(&staged, &moved)));
+        tried.and(remove_if_present(&moved))?;
+        sync_dir(&dir)?;
+        files(&dir, &REPLACED)?.iter().try_for_each(|old| check_removable(old))?;
+    }
+    check_removable(&origin::path(layout))?;
+    check_removable(&layout.backend_path())?;
+    sync_dir(&layout.member_dir())
+}
+
 fn replace(layout: &Layout, checkpoint: Checkpoint<'_>) -> Result<(), Error> {
-    if !wal::exists(&RealFs, &layout.wal_dir().join(STAGING)) {
+    let staged_log = layout.wal_dir().join(STAGING);
+    if !wal::exists(&RealFs, &staged_log) && !staged_log.join(CLEARED).exists() {
         return Err(Error::InterruptedExport { dir: layout.data_dir().to_owned() });
     }
     sync_dir(&layout.snap_dir().join(STAGING))?;
     for dir in [layout.wal_dir(), layout.snap_dir()] {
-        for old in files(&dir, &REPLACED)? {
+        let staging = dir.join(STAGING);
+        if !staging.join(CLEARED).exists() {
+            for old in files(&dir, &REPLACED)? {
+                checkpoint()?;
+                remove_if_present(&old)?;
+            }
+            sync_dir(&dir)?;
             checkpoint()?;
-            std::fs::remove_file(&old).map_err(Error::io("remove", &old))?;
+            create(&staging.join(CLEARED))?;
         }
-        for staged in files(&dir.join(STAGING), &[".wal", ".snap"])? {
+        sync_dir(&staging)?;
+        for staged in files(&staging, &[".wal", ".snap"])? {
             checkpoint()?;
-            let new = dir.join(staged.file_name().unwrap_or_default());
-            std::fs::hard_link(&staged, &new).map_err(Error::io("link", &new))?;
+            rename(&staged, &dir.join(staged.file_name().unwrap_or_default()))?;
         }
         sync_dir(&dir)?;
     }
-    let origin = origin::path(layout);
-    if origin.exists() {
-        std::fs::remove_file(&origin).map_err(Error::io("remove", &origin))?;
-    }
+    remove_if_present(&origin::path(layout))?;
     sync_dir(&layout.member_dir())?;
     checkpoint()?;
-    let ready = ready(layout);
-    std::fs::rename(&ready, layout.backend_path()).map_err(Error::io("rename", &ready))?;
+    rename(&ready(layout), &layout.backend_path())?;
     sync_dir(&layout.snap_dir())?;
     sync_dir(&layout.snap_dir().join(STAGING))
 }
@@ -168,6 +192,22 @@ fn remove_staging(layout: &Layout) -> Result<(), Error> {
             .map_err(Error::io("remove", dir))?;
     }
     Ok(())
+}
+
+fn create(path: &Path) -> Result<(), Error> {
+    RealFs.open(path, Access::Replace).map(drop).map_err(Error::io("create", path))
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), Error> {
+    std::fs::rename(from, to).map_err(Error::io("rename", from))
+}
+
+fn remove_if_present(path: &Path) -> Result<(), Error> {
+    if path.exists() {
+        std::fs::remove_file(path).map_err(Error::io("remove", path))
+    } else {
+        Ok(())
+    }
 }
 
 /// The files in `dir` whose names have one of these endings.

@@ -20,7 +20,7 @@ use retcd_state_machine::{Config, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{DataDir, Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
-use retcd_storage::fs::RealFs;
+use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::new_data_dir::NewDataDir;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
@@ -130,7 +130,7 @@ fn a_database_of_etcd_is_converted_and_kept() {
     let kept = adopt_without_log(&layout).unwrap().unwrap();
     assert_eq!(kept, layout.snap_dir().join("db.bbolt"));
     assert_eq!(std::fs::read(&kept).unwrap(), file);
-    assert_eq!(names(&layout), ["db", "db.bbolt"]);
+    assert_eq!(names(&layout), ["db", "db-lock", "db.bbolt"]);
     assert_eq!(read_ours(&layout.backend_path()), content());
     assert_eq!(adopt_without_log(&layout).unwrap(), None, "once is enough");
 
@@ -537,6 +537,47 @@ fn an_export_in_place_survives_an_interruption_at_each_step() {
             break;
         }
     }
+}
+
+#[test]
+fn an_export_in_place_that_could_not_finish_does_not_begin() {
+    let (_root, layout) = our_dir();
+    let segments = RealFs.list(&layout.wal_dir()).unwrap();
+    // A directory cannot be removed like the file that it stands for.
+    std::fs::create_dir(crate::origin::path(&layout)).unwrap();
+    let dir = DataDir::open(layout.clone()).unwrap();
+    let target = Target { version: Some(Version::OWN), quota_bytes: None };
+    let error = export_in_place(&dir, target, &Keys::default()).unwrap_err().to_string();
+    assert!(error.contains("origin.json"), "{error}");
+    finish_export(&dir).unwrap();
+    assert_eq!(RealFs.list(&layout.wal_dir()).unwrap(), segments);
+    assert_eq!(read_ours(&layout.backend_path()), content());
+}
+
+#[test]
+fn a_log_that_ends_before_the_database_is_exported_only_for_a_single_member() {
+    let (root, layout) = our_dir();
+    std::fs::remove_dir_all(layout.wal_dir()).unwrap();
+    let metadata = etcdserverpb::Metadata { node_id: ID, cluster_id: 5 }.encode_to_vec();
+    let options = wal::Options::default();
+    let mut wal = Wal::create(Arc::new(RealFs), &layout.wal_dir(), &metadata, options).unwrap();
+    let entry = Entry { index: 1, term: 2, ..Entry::default() };
+    let state = HardState { term: 2, vote: ID, commit: 1 };
+    wal.append(Some(&state), [EntryRef::from(&entry)].into_iter()).unwrap();
+    wal.flush(true).unwrap();
+    drop(wal);
+    let from = DataDir::open(layout.clone()).unwrap();
+    let export_to = |name| {
+        let to = Layout::new(root.path().join(name), None);
+        export(&from, &to, Target::default(), &Keys::default())
+    };
+    export_to("single").unwrap();
+    let value = Some(Member { id: 0xcd, ..Member::default() }.to_json());
+    let changes = vec![Change { bucket: Bucket::Members, key: b"cd".to_vec(), value }];
+    let database = LmdbBackend::open(&layout.backend_path(), Options::default()).unwrap();
+    database.commit(&Batch { changes, ..Batch::default() }).unwrap();
+    drop(database);
+    assert!(matches!(export_to("pair"), Err(Error::LogBehind { last: 1, applied: INDEX, .. })));
 }
 
 #[test]

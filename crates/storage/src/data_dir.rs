@@ -369,6 +369,26 @@ fn test_writable(dir: &Path) -> Result<(), Error> {
     }
 }
 
+/// Checks that a file could be removed or replaced, and leaves it in place. A missing file passes.
+///
+/// # Errors
+/// The directory is read-only or sticky, or the file is immutable or a mount point.
+pub fn check_removable(file: &Path) -> Result<(), Error> {
+    let failed = io_error("replace", file);
+    let Ok(metadata) = file.symlink_metadata() else { return Ok(()) };
+    if metadata.is_dir() {
+        return Err(failed(io::ErrorKind::IsADirectory.into()));
+    }
+    if metadata.is_file() && sys::is_mount_point(file) {
+        return Err(failed(io::Error::other("it is a mount point")));
+    }
+    // Linux makes the permission checks of `unlink` before it notices that this is no directory.
+    match std::fs::remove_dir(file) {
+        Err(error) if error.kind() != io::ErrorKind::NotADirectory => Err(failed(error)),
+        _ => Ok(()),
+    }
+}
+
 pub(crate) fn sync_dir(path: &Path) -> Result<(), Error> {
     File::open(path).and_then(|dir| dir.sync_all()).map_err(|source| Error::Io {
         operation: "sync",
