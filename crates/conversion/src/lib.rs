@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | etcd's data dir | ours, in place | [`adopt()`] |
 //! | etcd's database, even a [live one](LiveFile) | only its size and metadata | [`DryRun`] |
+//! | a data dir of either format | the same without keys and requests | [`Sample`] |
 //! | our data dir | etcd's, new or in place | [`export()`], [`export_in_place`] |
 //! | a snapshot file | a new data dir of ours | [`restore()`] |
 //! | a replayed database | the same, without a copy | [`restore_in_place`] |
@@ -37,6 +38,7 @@ mod replay;
 mod restore;
 mod rewrite;
 mod rollback;
+mod sample;
 mod stored_file;
 #[cfg(test)]
 mod tests;
@@ -63,6 +65,7 @@ pub use replay::Replay;
 pub use restore::{Bump, NewCluster, restore, restore_in_place};
 pub use rewrite::{MetaChange, Rewritten, rewrite};
 pub use rollback::{Obstacle, RollbackFacts};
+pub use sample::Sample;
 pub use stored_file::{BboltFile, open_stored};
 #[doc(hidden)]
 pub use v2_store::fuzz_v2_store;

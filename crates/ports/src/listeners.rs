@@ -4,7 +4,7 @@
 //! https URL may share an address: then the first byte of a connection decides whether it is TLS.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use retcd_config::logging;
@@ -194,13 +194,9 @@ fn bind_all(
 
 /// The TLS settings from the flags, or with `--auto-tls` those of a self-signed certificate in the data directory,
 /// which is created if it is missing.
-fn tls_settings(config: &Config, kind: UrlKind, urls: &[Url]) -> Result<tls::Settings, Error> {
-    let (name, Security { tls, is_automatic }) = match kind {
-        UrlKind::Client => ("client", &config.client_security),
-        UrlKind::Peer => ("peer", &config.peer_security),
-    };
-    let settings = if *is_automatic && tls.is_empty() {
-        let dir = config.data_dir.join("fixtures").join(name);
+pub fn tls_settings(config: &Config, kind: UrlKind, urls: &[Url]) -> Result<tls::Settings, Error> {
+    let (name, Security { tls, .. }) = security(config, kind);
+    let settings = if let Some(dir) = self_signed_dir(config, kind) {
         self_signed(&dir, urls, config.self_signed_years)
             .map_err(|error| Error::SelfSigned(name, error))?
             .into_settings(tls)
@@ -215,6 +211,19 @@ fn tls_settings(config: &Config, kind: UrlKind, urls: &[Url]) -> Result<tls::Set
         );
     }
     Ok(settings)
+}
+
+/// The directory of the self-signed certificate, if the member uses one.
+pub fn self_signed_dir(config: &Config, kind: UrlKind) -> Option<PathBuf> {
+    let (name, Security { tls, is_automatic }) = security(config, kind);
+    (*is_automatic && tls.is_empty()).then(|| config.data_dir.join("fixtures").join(name))
+}
+
+fn security(config: &Config, kind: UrlKind) -> (&'static str, &Security) {
+    match kind {
+        UrlKind::Client => ("client", &config.client_security),
+        UrlKind::Peer => ("peer", &config.peer_security),
+    }
 }
 
 fn self_signed(

@@ -11,23 +11,25 @@ use std::time::{Duration, SystemTime};
 use retcd_api::etcdserverpb::AlarmType;
 use retcd_api::walpb;
 use retcd_config::Config;
-use retcd_conversion::{DryRun, LiveFile, SnapshotAndLog, check_storage_version, open_stored};
+use retcd_conversion::{
+    DryRun, LiveFile, Sample, SnapshotAndLog, check_storage_version, open_stored,
+};
 use retcd_replica::start;
-use retcd_startup::bootstrap;
 use retcd_startup::files::{database_options, state_machine_config};
 use retcd_startup::member_profile::MemberProfile;
+use retcd_startup::{bootstrap, exclusive_dir, fence};
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_state_machine::{Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Options};
-use retcd_storage::data_dir::{Layout, has_member_files, is_bbolt, is_lmdb};
+use retcd_storage::data_dir::{DataDir, Layout, has_member_files, is_bbolt, is_lmdb};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{DryRunFs, RealFs};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, Replayed};
 
-use crate::{Contents, Report, Topic};
+use crate::{Contents, Finding, Report, Topic};
 
 /// An error is final after so many consecutive reads have returned it.
 const EQUAL_ERRORS: usize = 4;
@@ -52,14 +54,38 @@ pub(crate) struct Migration {
     pub(crate) old_peers: Vec<Member>,
 }
 
-/// Returns `None` if there is nothing to convert, or if the database cannot be read.
-pub(crate) fn check_data_dir(
-    config: &Config,
-    keys: &Keys,
-    report: &mut Report,
-) -> Option<Migration> {
-    report.require(Topic::Data, retcd_startup::exclusive_dir::check(config));
+/// The result of reading the data.
+#[derive(Default)]
+pub(crate) struct Examined {
+    /// `None` if there is nothing to convert, or if the database cannot be read.
+    pub(crate) migration: Option<Migration>,
+    /// For the trial start. `None` if that would only repeat an error.
+    pub(crate) sample: Option<Sample>,
+    /// Keeps a stopped retcd from starting while the sample maps its database.
+    pub(crate) lock: Option<DataDir>,
+}
+
+pub(crate) fn check_data_dir(config: &Config, keys: &Keys, report: &mut Report) -> Examined {
+    let (errors, mut examined) = (report.errors.len(), Examined::default());
+    match locate(config, report) {
+        Some((layout, true)) => {
+            (examined.sample, examined.lock) = check_converted(&layout, keys, report).unzip();
+        }
+        Some((layout, false)) => {
+            examined.migration = check_etcd(config, &layout, keys, &mut examined.sample, report);
+        }
+        None => {}
+    }
+    let is_refusal = |it: &Finding| !matches!(it.topic, Topic::Alarm);
+    examined.sample.take_if(|_| report.errors[errors..].iter().any(is_refusal));
+    examined
+}
+
+/// Returns the paths of the member's files, and whether its database is retcd's.
+fn locate(config: &Config, report: &mut Report) -> Option<(Layout, bool)> {
+    report.require(Topic::Data, exclusive_dir::check(config));
     let layout = report.require(Topic::Data, MemberProfile::of(config))?.layout;
+    report.require(Topic::Data, fence::check(&layout));
     let path = layout.backend_path();
     let is_converted = report.require(Topic::Data, is_lmdb(&path))?;
     if !path.exists() && !wal::exists(&RealFs, &layout.wal_dir()) {
@@ -70,11 +96,17 @@ pub(crate) fn check_data_dir(
         );
         return None;
     }
-    if is_converted {
-        check_converted(config, &layout, keys, report);
-        return None;
-    }
-    let Files { database, log } = Files::read_until_stable(&layout, keys);
+    Some((layout, is_converted))
+}
+
+fn check_etcd(
+    config: &Config,
+    layout: &Layout,
+    keys: &Keys,
+    sample: &mut Option<Sample>,
+    report: &mut Report,
+) -> Option<Migration> {
+    let Files { database, log } = Files::read_until_stable(layout, keys);
     let (database, log) = (report.require(Topic::Data, database), report.require(Topic::Data, log));
     let history = log.as_ref().and_then(|log| {
         report.require(
@@ -87,14 +119,14 @@ pub(crate) fn check_data_dir(
         let is_v2 = matches!(loss, retcd_conversion::Error::V2Keys { .. });
         report.error(if is_v2 { Topic::V2Keys } else { Topic::Password }, loss);
     }
-    let own = log.as_ref().and_then(|log| member_id(config, &layout, log, report));
+    let own = log.as_ref().and_then(|log| member_id(layout, log, report));
 
     let file = database?.file;
     warn_about_buckets(&file, report);
     let converted = DryRun::of_conversion(&file, &history, &database_options(config, keys));
     let converted = report.require(Topic::Data, converted)?;
-    report.require(Topic::Version, check_storage_version(&path, &converted.found));
-    let (machine, mut migration) = open_state(config, &file, converted, report)?;
+    report.require(Topic::Version, check_storage_version(&layout.backend_path(), &converted.found));
+    let mut migration = open_state(config, &file, converted, report)?;
     let (Some(own), Some(log)) = (own, &log) else { return Some(migration) };
 
     migration.log_bytes = log.replayed.data_bytes;
@@ -109,9 +141,7 @@ pub(crate) fn check_data_dir(
     {
         report.error(Topic::Data, format!("member {own:x} was removed from its cluster"));
     }
-    let initial = start::initial_state(&log.from, log.replayed.clone());
-    let raft = start::start_raft(&retcd_consensus::Config::new(own, own), initial, &machine);
-    report.require(Topic::Data, raft);
+    *sample = Some(Sample::new(Arc::new(file), true, history.snapshot, &log.replayed));
     Some(migration)
 }
 
@@ -129,8 +159,18 @@ fn check_owner(config: &Config, state: &Reader, own: u64, report: &mut Report) {
     }
 }
 
-/// Returns `None` if the snapshot cannot be read.
 pub(crate) fn check_snapshot(
+    path: &Path,
+    config: &Config,
+    keys: &Keys,
+    report: &mut Report,
+) -> Examined {
+    let migration = check_restore(path, config, keys, report);
+    Examined { sample: migration.is_some().then(Sample::empty), migration, lock: None }
+}
+
+/// Returns `None` if the snapshot cannot be read.
+fn check_restore(
     path: &Path,
     config: &Config,
     keys: &Keys,
@@ -159,7 +199,7 @@ pub(crate) fn check_snapshot(
     let restored =
         report.require(Topic::Data, DryRun::of_restore(&*file, &Options::with_keys(keys)))?;
     report.require(Topic::Version, check_storage_version(path, &restored.found));
-    let (_, migration) = open_state(config, &*file, restored, report)?;
+    let migration = open_state(config, &*file, restored, report)?;
     Some(Migration { is_restore: true, ..migration })
 }
 
@@ -169,11 +209,10 @@ fn open_state(
     source: &dyn Backend,
     database: DryRun,
     report: &mut Report,
-) -> Option<(StateMachine, Migration)> {
+) -> Option<Migration> {
     let source_bytes = report.require(Topic::Data, source.size())?.total_bytes;
     let machine = StateMachine::open(database.metadata.clone(), state_machine_config(config, true));
-    let machine = report.require(Topic::Data, machine)?;
-    let state = machine.reader();
+    let state = report.require(Topic::Data, machine)?.reader();
     if state.has_alarm(AlarmType::Corrupt) {
         report.error(
             Topic::Alarm,
@@ -195,17 +234,14 @@ fn open_state(
         key_versions: database.records.count,
         database_bytes: source_bytes,
     });
-    Some((
-        machine,
-        Migration {
-            is_restore: false,
-            database,
-            source_bytes,
-            state,
-            log_bytes: 0,
-            old_peers: Vec::new(),
-        },
-    ))
+    Some(Migration {
+        is_restore: false,
+        database,
+        source_bytes,
+        state,
+        log_bytes: 0,
+        old_peers: Vec::new(),
+    })
 }
 
 fn warn_about_buckets(file: &LiveFile, report: &mut Report) {
@@ -214,26 +250,27 @@ fn warn_about_buckets(file: &LiveFile, report: &mut Report) {
     }
 }
 
-fn member_id(config: &Config, layout: &Layout, log: &Log, report: &mut Report) -> Option<u64> {
+fn member_id(layout: &Layout, log: &Log, report: &mut Report) -> Option<u64> {
     let ids = report.require(Topic::Data, bootstrap::ids_of(&log.replayed, &layout.wal_dir()))?;
-    report.require(Topic::Settings, bootstrap::check_pin(config, ids.cluster));
     if log.last_index() == 0 {
         report.error(Topic::Data, "the log is empty: let the member join its cluster first");
     }
     Some(ids.member)
 }
 
-/// Checks the keys and checksums of a data directory that is retcd's already.
-fn check_converted(config: &Config, layout: &Layout, keys: &Keys, report: &mut Report) {
+/// Checks the keys and checksums of a data directory that is retcd's already. If the member
+/// is stopped, returns a sample and the lock of the directory.
+fn check_converted(layout: &Layout, keys: &Keys, report: &mut Report) -> Option<(Sample, DataDir)> {
     report
         .warn(Topic::Data, "the data is in retcd's format already, so there is nothing to convert");
-    let (path, before) = (layout.backend_path(), modification_times(layout));
+    let (path, before, errors) =
+        (layout.backend_path(), modification_times(layout), report.errors.len());
     report.require(Topic::Settings, wal::check_keys(&RealFs, &layout.wal_dir(), keys));
     report.require(Topic::Settings, LmdbBackend::check_keys(&path, keys));
     // The applied index is not read: LMDB must not map a file that a member writes.
     let log = Log::open(DryRunFs::default(), layout, keys, u64::MAX);
     if let Ok(log) = &log {
-        member_id(config, layout, log, report);
+        member_id(layout, log, report);
     }
     for error in
         log.err().into_iter().chain(LmdbBackend::check_all(&path).err().map(AnyError::from))
@@ -248,6 +285,27 @@ fn check_converted(config: &Config, layout: &Layout, keys: &Keys, report: &mut R
             );
         }
     }
+    if report.errors.len() > errors {
+        return None;
+    }
+    let Ok(lock) = DataDir::open_existing(layout.clone()) else {
+        report.warn(Topic::Data, "the data directory is in use, so the start was not tried");
+        return None;
+    };
+    Some((report.require(Topic::Data, sample_of_converted(layout, keys))?, lock))
+}
+
+fn sample_of_converted(layout: &Layout, keys: &Keys) -> Result<Sample, AnyError> {
+    bootstrap::check_history(layout, keys)?;
+    let path = layout.backend_path();
+    let applied = retcd_conversion::applied_index_of(&path, keys)?;
+    let log = Log::open(DryRunFs::default(), layout, keys, applied)?;
+    // The start would install a database that the member has received.
+    let received = layout.snap_dir().join(format!("{:016x}.snap.lmdb", log.from.index));
+    let path = if applied < log.from.index && received.exists() { received } else { path };
+    let database = open_stored(&path, keys)?.ok_or("the database has an unknown format")?;
+    let snapshot = SnapshotAndLog::load(&log.snapshots, &log.from, &[])?.snapshot;
+    Ok(Sample::new(database, false, snapshot, &log.replayed))
 }
 
 fn modification_times(layout: &Layout) -> Vec<(PathBuf, Option<SystemTime>)> {

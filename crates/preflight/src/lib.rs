@@ -1,12 +1,14 @@
 //! Pre-flight check: a dry run of a member's start, for `etcdutl check`.
 //!
-//! It calls the functions of the real start, but collects their errors. It changes no file, takes no lock on etcd's files and binds no port. A new
-//! refusal in `server/src/server/start.rs` or [`retcd_startup`] needs a call here.
+//! The real files are only read, without a lock on etcd's files: the log is opened and the database is converted by the code of the start,
+//! whose writes are discarded. Then that code runs for real, on a sample of the data in a scratch directory on the same volume. No port
+//! is bound.
 //!
 //! | file | checks |
 //! |---|---|
 //! | `settings.rs`, `certificates.rs` | the files that the configuration names |
 //! | `data.rs` | the log, the conversion of the database, and the state that results |
+//! | `trial.rs`, `scratch.rs` | the start itself, with its file operations |
 //! | `resources.rs` | disk, memory, time and quota |
 //! | `clients.rs` | the calls that etcd serves and retcd refuses |
 //! | `installers.rs` | installers that open the database themselves |
@@ -21,7 +23,9 @@ mod installers;
 mod outlook;
 mod report;
 mod resources;
+mod scratch;
 mod settings;
+mod trial;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,10 +33,13 @@ use std::path::{Path, PathBuf};
 use retcd_config::{Diagnosis, Sources, host};
 use retcd_ports::runtime;
 use retcd_startup::bootstrap;
+use retcd_storage::data_dir::Layout;
 
 pub use self::clients::newly_refused_calls;
+use self::data::Examined;
 pub use self::deployment::{Deployment, Mounts};
 pub use self::report::{Contents, Estimate, Finding, Report, Topic};
+use self::scratch::Scratch;
 
 /// The data to check. By default it is the data directory of the configuration.
 #[derive(Debug, Default)]
@@ -89,27 +96,57 @@ pub fn check(sources: &Sources<'_>, target: Target) -> io::Result<Report> {
     report.path = Some(target.snapshot.as_ref().unwrap_or(&config.data_dir).display().to_string());
 
     let keys = settings::check(&config, &mut report);
-    let dialer = runtime.block_on(certificates::check(&config, &mut report));
-    let migration = match &target.snapshot {
+    let Examined { migration, sample, lock: _lock } = match &target.snapshot {
         Some(path) => data::check_snapshot(path, &config, &keys, &mut report),
         None => data::check_data_dir(&config, &keys, &mut report),
     };
-    let Some(migration) = migration else { return Ok(report) };
-    if let Some(dialer) = dialer.filter(|_| !config.force_new_cluster) {
-        let probe = bootstrap::refuse_old_members(&migration.old_peers, &config, &dialer);
-        report.require(Topic::OldMember, runtime.block_on(probe));
+    let layout = Layout::new(&config.data_dir, config.wal_dir.clone());
+    scratch::remove_leftovers(&layout);
+    let scratch = if migration.is_some() || sample.is_some() {
+        let is_copy = is_copy && target.snapshot.is_none();
+        resources::check_access(&config, is_copy, &mut report);
+        trial::scratch(&layout, is_copy, &mut report)
+    } else {
+        Scratch::elsewhere(&layout)
+    };
+    let dialer = runtime.block_on(certificates::check(&config, scratch.as_ref(), &mut report));
+    if target.snapshot.is_some() {
+        // The restore chooses the ID.
+        config.joining.cluster_id = None;
     }
-    resources::check_access(&config, is_copy && !migration.is_restore, &mut report);
-    let memory_bytes = target.memory_bytes.unwrap_or_else(host::memory_bytes);
-    resources::check(&config, &migration, memory_bytes, &mut report);
-    outlook::describe(&config, &migration, &mut report);
-    clients::check(&config, &migration.state, &mut report);
+    let copies_source = sample.as_ref().zip(scratch.as_ref()).is_some_and(|(sample, scratch)| {
+        trial::start(&config, sample, scratch, &keys, &runtime, &mut report)
+    });
+    let is_untried = scratch.is_none();
+    // Its space must count as free.
+    drop(scratch);
+    if let Some(migration) = migration {
+        if let Some(dialer) = dialer.filter(|_| !config.force_new_cluster) {
+            let probe = bootstrap::refuse_old_members(&migration.old_peers, &config, &dialer);
+            report.require(Topic::OldMember, runtime.block_on(probe));
+        }
+        let memory_bytes = target.memory_bytes.unwrap_or_else(host::memory_bytes);
+        resources::check(&config, &migration, copies_source, memory_bytes, &mut report);
+        outlook::describe(&config, &migration, &mut report);
+        clients::check(&config, &migration.state, &mut report);
+    }
+    if is_untried && report.is_safe() {
+        report.error(Topic::Disk, "the start was not tried: set TMPDIR to a writable directory");
+    }
     Ok(report)
 }
 
 /// `path` if it exists, or else the directory in which its first missing component would be created.
 fn existing_ancestor(path: &Path) -> &Path {
     path.ancestors().find(|it| it.exists()).unwrap_or_else(|| Path::new("."))
+}
+
+/// Checks that this user may write `path`, or create it with its missing parents.
+fn check_creatable(path: &Path) -> io::Result<()> {
+    let existing = existing_ancestor(path);
+    // The dot requires a directory that may be entered.
+    let is_dir = existing != path || path.is_dir();
+    check_writable(&if is_dir { existing.join(".") } else { path.to_owned() })
 }
 
 /// Asks the kernel whether this user may write `path`.

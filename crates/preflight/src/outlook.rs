@@ -53,6 +53,10 @@ pub(crate) fn describe(config: &Config, migration: &Migration, report: &mut Repo
             "TLS 1.2 has only cipher suites with forward secrecy and AES-GCM or ChaCha20, and sessions are not resumed.",
         ),
         (
+            has_v2_api && has_tls && config.client_security.tls.requires_client_certificates(),
+            "Client certificates that are signed with SHA-1, or have RSA keys below 1024 bits, are refused. This check cannot see them.",
+        ),
+        (
             config.heals_itself(),
             "A member with damaged files replaces itself from the other members (--self-heal).",
         ),

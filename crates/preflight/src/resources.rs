@@ -3,17 +3,19 @@
 
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use retcd_api::etcdserverpb::AlarmType;
 use retcd_config::Config;
 use retcd_go_format::size::format as size;
-use retcd_storage::data_dir::Layout;
+use retcd_storage::data_dir::{Layout, check_removable, is_lmdb};
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::wal::SEGMENT_BYTES;
 
 use crate::data::Migration;
-use crate::{Estimate, Report, Topic, check_writable, existing_ancestor};
+use crate::{
+    Estimate, Report, Topic, certificates, check_creatable, check_writable, existing_ancestor,
+};
 
 /// With less free space the log cannot create even its smallest segment.
 const LOG_BYTES_MIN: u64 = SEGMENT_BYTES / 8;
@@ -26,13 +28,25 @@ const RECORD_MEMORY_BYTES: u64 = 160;
 const BYTES_PER_SECOND: u64 = 150_000_000;
 const RECORDS_PER_SECOND: u64 = 500_000;
 
-/// `limit`: the bytes of memory that the member may use.
-pub(crate) fn check(config: &Config, migration: &Migration, limit: u64, report: &mut Report) {
+/// `copies_source`: etcd's database is kept as a copy. `limit`: the bytes of memory that the member
+/// may use.
+pub(crate) fn check(
+    config: &Config,
+    migration: &Migration,
+    copies_source: bool,
+    limit: u64,
+    report: &mut Report,
+) {
     let (database, records) = (migration.database.size, migration.database.records);
-    let database_bytes = database.file_bytes + database.reserve_bytes;
     // A restore creates the first segment, too.
     let segments = 1 + u64::from(migration.is_restore);
     let layout = Layout::new(&config.data_dir, config.wal_dir.clone());
+    let mut database_bytes = database.file_bytes + database.reserve_bytes;
+    if copies_source {
+        database_bytes += layout.backend_path().metadata().map_or(0, |file| file.len());
+        report
+            .warn(Topic::Disk, "the volume has no hard links, so the start copies etcd's database");
+    }
     let (snap_dir, wal_dir) = (layout.snap_dir(), layout.wal_dir());
     let (snap_dir, wal_dir) = (existing_ancestor(&snap_dir), existing_ancestor(&wal_dir));
     let device = |dir: &Path| dir.metadata().map(|it| it.dev()).ok();
@@ -71,27 +85,38 @@ pub(crate) fn check(config: &Config, migration: &Migration, limit: u64, report: 
     });
 }
 
-/// Checks that this user may write the directories, and the log segment that the member continues.
+/// Checks that this user may change the member's own files, which the trial start leaves alone.
 pub(crate) fn check_access(config: &Config, is_copy: bool, report: &mut Report) {
     let layout = Layout::new(&config.data_dir, config.wal_dir.clone());
     let files = layout.wal_dir().read_dir().into_iter().flatten().flatten().map(|it| it.path());
-    let segment = files.filter(|path| path.extension().is_some_and(|it| it == "wal")).max();
-    for path in [layout.member_dir(), layout.snap_dir(), layout.wal_dir()].iter().chain(&segment) {
-        let path = existing_ancestor(path);
-        match check_writable(path) {
-            Ok(()) => {}
-            Err(_) if is_copy => report.warn(
-                Topic::Disk,
-                "the copy is read-only; the member's write access and free space were not checked",
-            ),
-            Err(error) => report.error(
-                Topic::Disk,
-                format!(
-                    "cannot write to {}: {error}; the member needs write access",
-                    path.display()
-                ),
-            ),
-        }
+    let segments = files.filter(|path| path.extension().is_some_and(|it| it == "wal"));
+    let mut paths = vec![layout.member_dir(), layout.snap_dir(), layout.wal_dir()];
+    paths.extend(segments);
+    paths.extend(Some(layout.backend_path()).filter(|path| is_lmdb(path).unwrap_or(false)));
+    paths.extend(certificates::missing_self_signed(config));
+    let writable = |path: &PathBuf| {
+        check_creatable(path).map_err(|error| {
+            let path = existing_ancestor(path);
+            format!("cannot write to {}: {error}; the member needs write access", path.display())
+        })
+    };
+    // A start opens these to lock and sync them.
+    let readable = |dir: &Path| {
+        let dir = existing_ancestor(dir);
+        dir.read_dir().map(drop).map_err(|error| format!("cannot open {}: {error}", dir.display()))
+    };
+    let access = paths
+        .iter()
+        .try_for_each(writable)
+        .and_then(|()| [layout.data_dir(), &layout.member_dir()].into_iter().try_for_each(readable))
+        .and_then(|()| check_removable(&layout.backend_path()).map_err(|it| it.to_string()));
+    match access {
+        Ok(()) => {}
+        Err(_) if is_copy => report.warn(
+            Topic::Disk,
+            "the copy is read-only; the member's write access and free space were not checked",
+        ),
+        Err(error) => report.error(Topic::Disk, error),
     }
 }
 

@@ -2,15 +2,14 @@
 
 use std::path::Path;
 
-use retcd_backup::BackupLocation;
 use retcd_config::logging::{self, LineOutput, Output};
 use retcd_config::{Config, Warning};
 use retcd_ports::connection_limit::Shares;
-use retcd_startup::auth_file;
+use retcd_startup::{auth_file, files};
 use retcd_storage::encryption::{Keys, Source};
 use retcd_tokens::Tokens;
 
-use crate::{Report, Topic, check_writable, existing_ancestor};
+use crate::{Report, Topic, check_creatable, check_writable};
 
 /// Returns the encryption keys; none if they cannot be read.
 pub(crate) fn check(config: &Config, report: &mut Report) -> Keys {
@@ -31,13 +30,7 @@ pub(crate) fn check(config: &Config, report: &mut Report) -> Keys {
     for output in config.log.outputs.iter().chain(config.access_log.iter().map(|log| &log.output)) {
         report.require(Topic::Settings, check_output(output));
     }
-    if let Some(backup) = &config.backup {
-        let with_flag = |error: retcd_backup::Error| format!("--backup-url: {error}");
-        let keys = backup.key_file.as_deref().map(retcd_backup::Keys::read).transpose();
-        report.require(Topic::Settings, keys.map_err(with_flag));
-        let location = BackupLocation::new(&backup.location, &config.data_dir);
-        report.require(Topic::Settings, location.map_err(with_flag));
-    }
+    report.require(Topic::Settings, files::check_backup(config));
     let source = Source::of(&config.encryption.key_file, &config.encryption.key_command);
     let keys = source.and_then(|source| report.require(Topic::Settings, source.read()));
     Keys::new(&keys.unwrap_or_default())
@@ -60,9 +53,7 @@ fn check_output(output: &Output) -> Result<(), logging::Error> {
             (path, check_writable(&Path::new(".").join(path).with_file_name(".")))
         }
         // The directories of a rotated file are created.
-        Output::File(path) | Output::Rotated(path, _) => {
-            (path, check_writable(existing_ancestor(path)))
-        }
+        Output::File(path) | Output::Rotated(path, _) => (path, check_creatable(path)),
     };
     writable.map_err(|source| logging::Error::Open { path: path.clone(), source })
 }

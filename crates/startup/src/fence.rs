@@ -27,7 +27,7 @@ pub fn write(path: &Path, by: &str) -> Result<(), data_dir::Error> {
     write_durably(path, text.as_bytes()).or_else(|_| write_durably(path, &[]))
 }
 
-pub(crate) fn check(layout: &Layout) -> Result<(), Fenced> {
+pub fn check(layout: &Layout) -> Result<(), Fenced> {
     let path = path(layout);
     if path.exists() { Err(Fenced(path)) } else { Ok(()) }
 }

@@ -1,5 +1,7 @@
 //! Opening the member's files at startup: locks and reads them, and replaces the member if they are damaged.
 
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +51,8 @@ pub enum Error {
     Replacement(#[from] replacement::Error),
     #[error(transparent)]
     Fenced(#[from] fence::Fenced),
+    #[error("--backup-url: {0}")]
+    Backup(#[from] retcd_backup::Error),
 }
 
 impl Error {
@@ -116,6 +120,9 @@ pub fn boot(
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
     let layout = data_dir.layout();
     fence::check(layout)?;
+    if data_dir::is_bbolt(&layout.backend_path()).unwrap_or(false) {
+        check_backup(config)?;
+    }
     let try_boot = |prepared| try_boot(config, data_dir, context, prepared, restarts);
     if !damage.is_enabled() {
         let booted = if config.joining.urls.is_empty() {
@@ -141,6 +148,17 @@ pub fn boot(
         }
         booted => booted,
     }
+}
+
+/// Reads the settings of the backup, which starts only after a conversion has replaced etcd's file.
+pub fn check_backup(config: &Config) -> Result<(), Error> {
+    let Some(backup) = &config.backup else { return Ok(()) };
+    // A pipe can be read only once.
+    let is_pipe = |path: &Path| path.metadata().is_ok_and(|it| it.file_type().is_fifo());
+    let key_file = backup.key_file.as_deref().filter(|path| !is_pipe(path));
+    key_file.map(retcd_backup::Keys::read).transpose()?;
+    retcd_backup::BackupLocation::new(&backup.location, &config.data_dir)?;
+    Ok(())
 }
 
 /// Checks the files again, and returns the damage if it persists.

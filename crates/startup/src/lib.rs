@@ -11,7 +11,8 @@
 //! | join with `--join`, or replace a member with damaged files | [`replacement`] |
 //! | open or create the log, with one file per way to start | [`bootstrap`] |
 //!
-//! While a step waits, [`waiting_ports`] answers clients, and the [`lifeline`] can cancel it.
+//! While a step waits, [`waiting_ports`] answers clients, and the [`lifeline`] can cancel it. A
+//! [`trial`] runs the steps on a scratch directory, for `etcdutl check`.
 
 pub mod announced_urls;
 pub mod auth_file;
@@ -29,6 +30,7 @@ pub mod mounts;
 pub mod peer_release;
 pub mod replacement;
 pub mod shadow_record;
+pub mod trial;
 pub mod waiting_ports;
 
 pub use context::{Files, StartContext};

@@ -25,7 +25,7 @@ const MANIFEST: Flag =
 pub(super) const COMMAND: Command = Command {
     operands: "[snapshot] [--] [etcd's flags]",
     short: "Checks whether etcd's data and settings can migrate to retcd",
-    long: "Checks whether etcd's data and settings can migrate to retcd. It only reads, and works while etcd runs. The exit code is 0 \
+    long: "Checks whether etcd's data and settings can migrate to retcd. It tries the start in a scratch directory, changes no file, and works while etcd runs. The exit code is 0 \
            only if the migration is safe.\n\n\
            It takes etcd's flags, ETCD_* variables or configuration file. Before --, --data-dir and --wal-dir override these settings.\n\n  \
            etcdutl check --pid 1234 -- --hold-cluster-version\n  \

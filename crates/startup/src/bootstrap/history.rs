@@ -10,7 +10,7 @@ use super::error::Error;
 
 /// # Errors
 /// The histories differ. An unreadable database passes, since opening it reports the damage.
-pub(super) fn check_history(layout: &Layout, keys: &Keys) -> Result<(), Error> {
+pub fn check_history(layout: &Layout, keys: &Keys) -> Result<(), Error> {
     let (database, dir) = (layout.backend_path(), layout.wal_dir());
     let stored = retcd_conversion::open_stored(&database, keys).ok().flatten();
     let record = stored.and_then(|it| HistoryRecord::read(&*it).ok()).unwrap_or_default();

@@ -1,7 +1,9 @@
 //! `etcdutl check` on the data of real etcd members. The lifecycle tester compares it with migrations of whole clusters.
 
+mod certificates;
 mod clients;
 mod deployments;
+mod property;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -185,6 +187,21 @@ fn no_file_is_changed_or_created() {
 }
 
 #[test]
+fn the_scratch_directories_of_a_killed_check_are_removed_unless_they_are_in_use() {
+    let Some((_member, dir)) = etcd(&[]) else { return };
+    let scratch = |name| PathBuf::from(format!("{dir}/member/{name}"));
+    let abandoned = ["snap/.etcdutl-check-a", "wal/.etcdutl-check-b"].map(scratch);
+    let in_use = scratch("snap/.etcdutl-check-c");
+    for path in abandoned.iter().chain([&in_use]) {
+        std::fs::create_dir_all(path.join("data")).unwrap();
+    }
+    let lock = std::fs::File::open(&in_use).unwrap();
+    lock.lock().unwrap();
+    check(&format!("--data-dir {dir}")).expect(&[]);
+    assert!(in_use.exists() && !abandoned.iter().any(|path| path.exists()));
+}
+
+#[test]
 fn a_later_version_and_damage_in_both_files_are_refused() {
     let Some((mut member, dir)) = etcd(&[]) else { return };
     stop(&mut member);
@@ -299,7 +316,7 @@ fn a_full_disk_is_refused() {
         stop(&mut member);
         check(&format!("--data-dir {dir}")).expect(&[]);
         std::fs::write(disk.join("filler"), vec![0; 160 << 20]).unwrap_err();
-        check(&format!("--data-dir {dir}")).expect(&["disk: "]);
+        check(&format!("--data-dir {dir}")).expect(&["disk: "]).expect_warning("were not tried");
     });
 }
 
