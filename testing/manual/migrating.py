@@ -54,6 +54,18 @@ def try_shadow(lab: Lab) -> None:
     lab["m4"].type("wait $!")
 
 
+def refuse_lost_hold(lab: Lab) -> None:
+    """Step 4 leaves etcd in place if the unit does not pass the hold to it."""
+    override = "/etc/systemd/system/etcd.service.d"
+    lab["m1"].type(f"""
+        mkdir -p {override}
+        printf '[Service]\\nUnsetEnvironment=ETCD_HOLD_CLUSTER_VERSION\\n' >{override}/unset.conf
+        systemctl daemon-reload""")
+    assert "is set" not in lab.follow(CHECKLIST.under("4."), on=["m1"])
+    assert count_retcd_members(lab) == 0
+    lab["m1"].type(f"rm {override}/unset.conf; systemctl daemon-reload")
+
+
 def migration(lab: Lab) -> None:
     deploy_etcd(lab)
     lab.follow(CHECKLIST.under("1.", "2."))
@@ -63,6 +75,9 @@ def migration(lab: Lab) -> None:
     in_snapshot, snapshot_revision = set(lab.acknowledged), revision(lab)
     try_shadow(lab)
 
+    refuse_lost_hold(lab)
+    for name in MEMBERS:
+        lab[name].type("truncate -s -1 /etc/default/etcd")
     for steps, retcd_members in (["4.", "5."], 3), (["Roll back"], 0), (["4.", "5.", "6."], 3):
         with lab.writing():
             output = lab.follow(CHECKLIST.under(*steps))
@@ -94,6 +109,7 @@ def static_pods(lab: Lab) -> None:
     for steps, retcd_members in (["1.", "2."], 3), (["Roll back"], 0), (["2.", "3."], 3):
         with lab.writing():
             output = lab.follow(STATIC_PODS.under(*steps), IMAGE="retcd")
+        assert output.count('"RollbackOpen" : true') == retcd_members, output
         assert count_retcd_members(lab) == retcd_members, output
         lab.check()
     wait_until("the feature level rises", lambda: "RulesLevel" in lab.ask("m1", "endpoint status -w fields"))
