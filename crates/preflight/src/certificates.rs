@@ -1,5 +1,5 @@
-//! TLS checks: opens the listeners as a start does, but without sockets, and looks for problems that would show only at the first
-//! connection.
+//! TLS checks: opens the listeners as a start does, but without sockets, and looks for problems
+//! that would show only at the first connection.
 
 use std::collections::HashSet;
 use std::io;

@@ -1,8 +1,8 @@
 //! Pre-flight check: a dry run of a member's start, for `etcdutl check`.
 //!
-//! The real files are only read, without a lock on etcd's files: the log is opened and the database is converted by the code of the start,
-//! whose writes are discarded. Then that code runs for real, on a sample of the data in a scratch directory on the same volume. No port
-//! is bound.
+//! The real files are only read, without a lock on etcd's files: the start's code opens the log and
+//! converts the database, and its writes are discarded. Then that code runs for real, on a sample
+//! of the data in a scratch directory on the same volume. No port is bound.
 //!
 //! | file | checks |
 //! |---|---|

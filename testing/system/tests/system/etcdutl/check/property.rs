@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::{last_file, listing, start, stop};
 
-/// Added to the command line. `DIR` is the seed's own directory, which has the files `key` and `text`.
+/// Added to the command line. `DIR` is the seed's directory, with the files `key` and `text`.
 const SETTINGS: [&str; 24] = [
     "--hold-cluster-version",
     "--force-new-cluster",
