@@ -44,8 +44,7 @@ pub(crate) async fn check(node: &Node, reader: &Reader, config: &Config) {
         tokio::time::sleep(config.compact_hash_check_time).await;
         if node.status.is_leader() {
             check_as_leader(node, reader, &mut progress).await;
-        } else if node.status.is_learner()
-            && node.local.profile().holds_keys
+        } else if own_data::is_checking_learner(node, reader)
             && let Some(newest) = reader.compaction_hashes().first()
             && newest.hash_revision > 0
         {

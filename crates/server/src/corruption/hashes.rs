@@ -155,7 +155,7 @@ fn counterpart_digest(own: &HashKv, answer: &HashAnswer) -> Digest {
 }
 
 /// Releases of etcd before 3.6 do not name the revision of the hash.
-pub(super) fn hashed_revision(answer: &HashAnswer, requested: i64) -> i64 {
+fn hashed_revision(answer: &HashAnswer, requested: i64) -> i64 {
     let named = [requested, answer.hash_revision].into_iter().find(|it| *it > 0);
     named.unwrap_or(answer.header.revision)
 }

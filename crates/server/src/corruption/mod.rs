@@ -1,11 +1,12 @@
 //! Corruption checks: compare the hashes of all members' data.
 //!
-//! | check | when | by default |
-//! |---|---|---|
-//! | [`at_start`] | a member that restarts, before it serves | off |
-//! | [`periodic`] | the leader, at its current revision; every member reads all its data | off |
-//! | [`compactions`] | the leader, with the hashes that members keep of their compactions | off |
-//! | [`mixed_cluster`] | each retcd voter, while the cluster has etcd members | on |
+//! | check | when |
+//! |---|---|
+//! | [`at_start`] | a member that restarts, before it serves |
+//! | [`periodic`] | the leader, at its current revision; every member reads all its data |
+//! | [`compactions`] | the leader, with the hashes that members keep of their compactions |
+//!
+//! As in etcd, each check needs its flag: an etcd member applies no write while it hashes.
 //!
 //! Each check has only its schedule, etcd's log messages and its reaction. [`hashes`] requests the
 //! hashes, and [`retcd_health::hash_comparison`] compares them.
@@ -18,6 +19,5 @@ mod alarm;
 pub(crate) mod at_start;
 pub(crate) mod compactions;
 pub(crate) mod hashes;
-pub(crate) mod mixed_cluster;
 pub(crate) mod own_data;
 pub(crate) mod periodic;

@@ -20,7 +20,7 @@ pub(crate) async fn check(node: &Node, reader: &Reader, config: &Config) {
     );
     loop {
         tokio::time::sleep(period).await;
-        if node.status.is_learner() && node.local.profile().holds_keys {
+        if own_data::is_checking_learner(node, reader) {
             if let Ok(own) = node.database.hash_kv(0).await {
                 own_data::stop_if_outvoted(node, reader, &own).await;
             }

@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 
 use self::Members::{All, Arbiter, NotShadow, Shadow, WithKeys};
 use super::Member;
-use crate::corruption::{compactions, mixed_cluster, own_data, periodic};
+use crate::corruption::{compactions, own_data, periodic};
 use crate::health::{conditions, migration};
 use crate::maintenance::{alarms, auto_compaction, auto_defrag, key_rotation};
 use crate::membership::{admission, list_repair, publish, self_repair, versions};
@@ -50,7 +50,6 @@ const TASKS: &[Task] = &[
     // Corruption checks.
     task(NotShadow, |s| periodic::check(&s.node, &s.reader, &s.config).boxed()),
     task(NotShadow, |s| compactions::check(&s.node, &s.reader, &s.config).boxed()),
-    task(WithKeys, |s| mixed_cluster::check(&s.node, &s.reader).boxed()),
     task(WithKeys, |s| own_data::check_on_alarm(&s.node, &s.reader).boxed()),
     // Health and load.
     task(All, |s| conditions::log(&s.health).boxed()),

@@ -2,7 +2,9 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::time::Duration;
 
+use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
@@ -13,7 +15,10 @@ use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_testkit::fixture::client_of;
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, real_etcd, server_binary};
+use retcd_testkit::wait::Deadline;
+use retcd_testkit::{
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, http, real_etcd, server_binary,
+};
 
 use crate::fixture::{put, revision};
 
@@ -107,13 +112,64 @@ async fn alarms_if_known(cluster: &mut Cluster, slot: usize) -> Vec<String> {
     errors.into_iter().filter(|error| error.contains("alarm:")).collect()
 }
 
+/// The hashes that an etcd member has computed.
+fn hashes_of(cluster: &Cluster, slot: usize) -> i64 {
+    http::metric(&cluster.endpoint(slot), "etcd_mvcc_hash_rev_duration_seconds_count")
+}
+
+/// Keeps writing for longer than several periods of any check, and expects every write to succeed.
+async fn write_for_a_while(cluster: &Cluster) {
+    let (client, end) = (client_of(cluster, 0), Deadline::after(Duration::from_secs(7)));
+    while !end.has_passed() {
+        client.put(put("other", "v")).await.unwrap();
+    }
+}
+
 #[tokio::test]
-async fn a_mixed_cluster_raises_the_alarm_without_a_flag() {
+async fn etcd_members_hash_nothing_unless_the_leader_has_a_flag() {
     let Some(etcd) = real_etcd().map(|dir| MemberPlan::of(&dir.join("etcd"))) else { return };
-    let ours = MemberPlan::of(&server_binary()).with_args(&["--self-heal=false"]);
-    let mut cluster = Cluster::start(Plan::of(vec![etcd.clone(), etcd, ours])).await;
+    let mut cluster = Cluster::start(Plan::of(vec![etcd.clone(), etcd, MemberPlan::new()])).await;
+    cluster.add(MemberPlan::new().with_args(&["--corrupt-check-time=200ms"]), true).await;
     corrupt(&mut cluster, 2).await;
-    expect_alarm(&mut cluster, 2).await;
+    cluster.leader().await;
+    write_for_a_while(&cluster).await;
+    assert_eq!([0, 1].map(|slot| hashes_of(&cluster, slot)), [0, 0]);
+    assert_eq!(alarms(&cluster, 0).await, []);
+}
+
+#[tokio::test]
+async fn a_false_alarm_makes_etcd_members_hash_once() {
+    let Some(etcd) = real_etcd().map(|dir| MemberPlan::of(&dir.join("etcd"))) else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![etcd, MemberPlan::new()])).await;
+    client_of(&cluster, 1).put(put("k", "v")).await.unwrap();
+    let request = AlarmRequest {
+        action: AlarmAction::Activate as i32,
+        member_id: cluster.id(1),
+        alarm: AlarmType::Corrupt as i32,
+    };
+    MaintenanceClient::new(cluster.channel(0)).alarm(request).await.unwrap();
+    cluster.until("etcd hashes", async |it| hashes_of(it, 0) > 0).await;
+    let end = Deadline::after(Duration::from_secs(4));
+    while !end.has_passed() {
+        assert_eq!(hashes_of(&cluster, 0), 1);
+    }
+}
+
+#[tokio::test]
+async fn beside_etcd_a_corrupt_member_with_the_alarm_stops_serving() {
+    let Some(etcd) = real_etcd().map(|dir| MemberPlan::of(&dir.join("etcd"))) else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![etcd.clone(), etcd, MemberPlan::new()])).await;
+    corrupt(&mut cluster, 2).await;
+    cluster.leader().await;
+    let request = AlarmRequest {
+        action: AlarmAction::Activate as i32,
+        member_id: cluster.id(2),
+        alarm: AlarmType::Corrupt as i32,
+    };
+    MaintenanceClient::new(cluster.channel(0)).alarm(request).await.unwrap();
+    cluster
+        .process(2)
+        .expect("the data of this member differ from those of the others", CLUSTER_TIMEOUT);
 }
 
 /// Once at its start, and once by the alarm of the leader.

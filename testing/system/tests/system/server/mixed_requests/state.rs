@@ -42,7 +42,6 @@ async fn read(root: &Caller) -> Result<(i64, String), Status> {
         let role: pb::AuthRoleGetResponse = root.call("Auth/RoleGet", &get).await?;
         lines.push(format!("role {}: {:?}", get.role, role.perm));
     }
-    // retcd members compare the hashes of the history.
     let alarms: pb::AlarmResponse = root.call("Maintenance/Alarm", &()).await?;
     if !alarms.alarms.is_empty() {
         return Err(Status::data_loss(format!("{:?}", alarms.alarms)));
