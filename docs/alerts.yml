@@ -29,10 +29,16 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} reports {{ $labels.code }}"}
       - alert: EtcdMemberCondition
-        expr: retcd_member_condition{job="etcd",severity="WARNING"} == 1
+        expr: retcd_member_condition{job="etcd",severity="WARNING",code!="CERTIFICATE_EXPIRING"} == 1
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports {{ $labels.code }}"}
+      - alert: EtcdCertificateExpiring
+        # The condition leaves out short-lived certificates that are renewed in time.
+        expr: retcd_certificate_expiry_timestamp_seconds{job="etcd"} - time() < 30 * 86400 and on (job, instance) retcd_member_condition{job="etcd",code=~"CERTIFICATE_.+"}
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "A certificate in --{{ $labels.flag }} of {{ $labels.instance }} expires soon or has expired"}
       - alert: EtcdSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd"}[5m])) > 0.01
         for: 10m

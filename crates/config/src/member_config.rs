@@ -1,6 +1,6 @@
 //! The configuration of a member: every value in its type, defaults filled in.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use retcd_net::{InitialCluster, UrlList};
@@ -353,6 +353,13 @@ impl Config {
             self.initial_cluster.check_member(&self.name)?;
         }
         Ok(())
+    }
+
+    /// The configuration file that the settings come from. Only a whole process can have one.
+    pub fn file(&self) -> Option<&Path> {
+        self.warnings.iter().find_map(|warning| {
+            if let Warning::FileLoaded(path) = warning { Some(path.as_path()) } else { None }
+        })
     }
 
     /// Logs the warnings that reading the configuration has left.

@@ -64,7 +64,7 @@ pub use recover::{Database, Recovered, Remains, Way, furthest, read_all, recover
 pub use replay::Replay;
 pub use restore::{Bump, NewCluster, restore, restore_in_place};
 pub use rewrite::{MetaChange, Rewritten, rewrite};
-pub use rollback::{Obstacle, RollbackFacts};
+pub use rollback::{Obstacle, RollbackFacts, database_bytes_max, needed_quota};
 pub use sample::Sample;
 pub use stored_file::{BboltFile, open_stored};
 #[doc(hidden)]

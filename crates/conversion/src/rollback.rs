@@ -104,8 +104,7 @@ impl RollbackFacts {
     /// Everything that closes the rollback to `origin`, the most permanent first.
     pub fn obstacles(&self, origin: &Origin) -> impl Iterator<Item = Obstacle> + use<> {
         let special = self.members.iter().find(|it| !it.kind.is_full());
-        // Rounded, so that the messages of a busy member do not change with each write.
-        let needed = round_up(self.database_bytes + self.database_bytes / 100 + FIRST_WRITES_BYTES);
+        let needed = needed_quota(self.database_bytes);
         let learners = self.members.iter().filter(|it| it.is_learner).count();
         let obstacles = [
             (origin.version < Version::V3_5).then_some(Obstacle::Unsupported),
@@ -132,6 +131,12 @@ pub(crate) fn limits_capacity(stored: &StoredLimits) -> bool {
     stored.limits.iter().filter_map(|it| it.allowed).any(|it| it.keys > 0 || it.bytes > 0)
 }
 
+/// The quota with which etcd accepts writes to an exported database of this size. It is rounded, so
+/// that the messages of a busy member do not change with each write.
+pub fn needed_quota(database_bytes: u64) -> u64 {
+    round_up(database_bytes + database_bytes / 100 + FIRST_WRITES_BYTES)
+}
+
 /// Rounds up to three significant digits.
 fn round_up(bytes: u64) -> u64 {
     bytes.next_multiple_of(10_u64.pow(bytes.ilog10().saturating_sub(2)))
@@ -139,7 +144,7 @@ fn round_up(bytes: u64) -> u64 {
 
 /// An upper bound of the size of an exported database. At most a sixteenth of a leaf is padding,
 /// and the branch pages add less than a hundredth.
-fn database_bytes_max(reader: &Reader) -> u64 {
+pub fn database_bytes_max(reader: &Reader) -> u64 {
     /// The element of a leaf, and the key of a tombstone.
     const RECORD_BYTES: u64 = 16 + 18;
     const LEASE_BYTES: u64 = 16 + 8 + 32;

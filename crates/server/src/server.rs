@@ -298,7 +298,7 @@ impl Member {
         Callbacks {
             inbox: Arc::new(NodeInbox { node: self.services.node.clone() }),
             requests: Arc::new(PeerService { services: self.services.clone() }),
-            snapshot_source: Arc::new(self.services.node.database.exporter()),
+            snapshot_source: Arc::new(self.services.health.quota.clone()),
             snapshot_receiver: Arc::new(CheckedReceiver {
                 importer: self.importer.clone(),
                 failures: self.services.node.failures.clone(),

@@ -134,14 +134,31 @@ impl Encryption {
         }
     }
 
+    /// Checks that a start with `source` would have every key that the files need. The member's own
+    /// source is covered by [`follow_source`], and another command is not run.
+    ///
+    /// # Errors
+    /// Why that start would fail.
+    pub fn check_source(&self, source: Option<&Source>) -> Result<(), String> {
+        if source == self.source.as_ref() {
+            return Ok(());
+        }
+        match source {
+            Some(file @ Source::File(path)) if file.can_be_read_again() || !path.exists() => {
+                let list = file.read().map_err(|error| error.to_string())?;
+                check_needed_keys(&list, &self.former.lock(), self.keys.current())
+            }
+            None if self.is_on() || self.former.lock().iter().any(|id| *id != KeyId::NONE) => {
+                Err("the files are encrypted, but --encryption-key-file is not set".to_owned())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Adopts reloaded keys, unless they lack a key that the next start would need.
     fn take(&self, list: &KeyList) -> Result<(), String> {
         let (mut former, current) = (self.former.lock(), self.keys.current());
-        if let Some(id) = former.iter().chain([&current]).find(|id| !list.has(**id)) {
-            return Err(format!(
-                "key {id} is missing, but files still have it: keep it below the new one"
-            ));
-        }
+        check_needed_keys(list, &former, current)?;
         self.keys.set(list);
         if list.current() != current {
             tracing::info!(key_id = %list.current(), former_key_id = %current, "the current key has changed");
@@ -167,6 +184,12 @@ impl Encryption {
             metrics.encryption_key.with([&id.to_string(), state]).set(1.0);
         }
     }
+}
+
+fn check_needed_keys(list: &KeyList, former: &[KeyId], current: KeyId) -> Result<(), String> {
+    former.iter().chain([&current]).find(|id| !list.has(**id)).map_or(Ok(()), |id| {
+        Err(format!("key {id} is missing, but files still have it: keep it below the new one"))
+    })
 }
 
 /// The files that a member has set aside for the operator: etcd's database, damaged files, a torn tail of the log.

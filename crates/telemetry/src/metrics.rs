@@ -200,6 +200,7 @@ metrics! {
     data_copies: GaugeVec<0> = by([]), "retcd_data_copies", "Reachable voters that have all data, alone or with an arbiter's log. Only the leader reports it.";
     member_needed: GaugeVec<1> = by(["member_id"]), "retcd_member_needed", "1 if the other voters would lack a quorum or data without this one. Only the leader reports it.";
     member_condition: GaugeVec<2> = by(["code", "severity"]), "retcd_member_condition", "1 for each condition of this member, such as DISK_STALLED. The severity is NOTICE, WARNING or UNFIT.";
+    certificate_expiry_timestamp_seconds: GaugeVec<1> = by(["flag"]), "retcd_certificate_expiry_timestamp_seconds", "When the first certificate in use expires, for each TLS file, such as `cert-file` or `peer-trusted-ca-file`.";
     member_kind: GaugeVec<1> = by(["kind"]), "retcd_member_kind", "1 for the kind of this member: full, observer or arbiter.";
     observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
     build_info: GaugeVec<1> = by(["version"]), "retcd_build_info", "1 for the retcd release of this member. etcd does not have this metric.";

@@ -85,7 +85,9 @@ def metrics(pod: Pod) -> str:
 
 def alerts_have_metrics(release: Release) -> None:
     served = metrics(release.pod(0))
-    for name in set(re.findall(r"(\w+)\{MEMBERS\}", (CHART / "alerts.yaml").read_text())) - {"up"}:
+    # Only members with TLS have an expiry.
+    optional = {"up", "retcd_certificate_expiry_timestamp_seconds"}
+    for name in set(re.findall(r"(\w+)\{MEMBERS\}", (CHART / "alerts.yaml").read_text())) - optional:
         assert f"\n{name}" in served, f"an alert uses {name}, which members do not serve"
 
 

@@ -24,6 +24,12 @@
   expr: increase(etcd_server_leader_changes_seen_total{MEMBERS}[1h]) > 3
   labels: {severity: warning}
   annotations: {summary: "{{ $labels.namespace }}/{{ $labels.pod }} has seen more than three leaders in an hour"}
+- alert: EtcdCertificateExpiring
+  # The condition leaves out short-lived certificates that are renewed in time.
+  expr: retcd_certificate_expiry_timestamp_seconds{MEMBERS} - time() < 30 * 86400 and on (namespace, pod) retcd_member_condition{MEMBERS,code=~"CERTIFICATE_.+"}
+  for: 1m
+  labels: {severity: warning}
+  annotations: {summary: "A certificate in --{{ $labels.flag }} of {{ $labels.namespace }}/{{ $labels.pod }} expires soon or has expired"}
 - alert: EtcdBackupLagging
   expr: retcd_backup_lag_seconds{MEMBERS} > 60
   for: 1m

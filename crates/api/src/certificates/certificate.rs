@@ -195,11 +195,6 @@ impl Certificate {
         Err(other_host(host, &self.names.comparable(host)))
     }
 
-    /// Whether it names itself as its issuer.
-    pub fn is_self_issued(&self) -> bool {
-        self.issuer == self.subject
-    }
-
     /// Whether its extended key usage, if it has one, permits this.
     pub fn is_for(&self, purpose: Purpose) -> bool {
         self.extensions.purposes.as_ref().is_none_or(|purposes| purposes.contains(&purpose))

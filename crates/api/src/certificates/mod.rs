@@ -14,6 +14,7 @@ pub mod der;
 mod files;
 mod go_errors;
 mod identity;
+mod issuer;
 mod names;
 mod p521;
 #[doc(hidden)]

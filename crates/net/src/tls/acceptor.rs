@@ -244,6 +244,14 @@ impl Revoked {
     }
 }
 
+/// Reads a revocation list as a handshake does.
+///
+/// # Errors
+/// The file is missing or holds something else, so every certificate would be refused.
+pub fn check_revocation_list(path: &std::path::Path) -> Result<(), Error> {
+    Revoked { path: path.to_owned(), current: Mutex::default() }.check(&[])
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }

@@ -20,6 +20,7 @@ mod alerts;
 mod connector;
 mod go_errors;
 mod identity;
+mod in_use;
 mod peer_address;
 mod self_signed;
 mod settings;
@@ -31,10 +32,11 @@ use std::time::Duration;
 
 use retcd_go_format::quote::quote_list;
 
-pub use acceptor::{Acceptor, Reason, Rejected};
+pub use acceptor::{Acceptor, Reason, Rejected, check_revocation_list};
 pub use alerts::Records;
 pub use connector::Connector;
 pub use identity::names;
+pub use in_use::{CertificateFile, CertificatesInUse};
 pub use retcd_api::certificates::Names;
 pub use self_signed::{Error as SelfSignedError, SelfSigned, create_self_signed};
 pub use settings::{ProtocolError, Settings, Version, VersionError, check_protocol};

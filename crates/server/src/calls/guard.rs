@@ -168,7 +168,7 @@ pub(crate) async fn check_quota(calls: &CallContext, charge: u64) -> Result<(), 
         Box::pin(wait_for_database(calls)).await;
     }
     calls.database.disk_space().check()?;
-    if calls.reader.fits_quota(charge) || !calls.proposer.enforces_quota() {
+    if calls.reader.fits_quota(charge) || !calls.proposer.enforces_quota(charge) {
         return Ok(());
     }
     calls.proposer.raise_no_space_alarm().await;

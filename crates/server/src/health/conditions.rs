@@ -9,7 +9,7 @@ use retcd_health::condition::{self, Code, Condition, ConditionSeverity};
 use retcd_replica::DiskProblem;
 use retcd_telemetry::reminder::Reminder;
 
-use super::{Health, migration};
+use super::{Health, migration, restart};
 use crate::backup::BackupStatus;
 use crate::membership::admission;
 
@@ -45,11 +45,8 @@ pub(crate) fn current(health: &Health) -> Vec<Condition> {
         )
     });
     add(Code::FilesDamaged, damage.as_deref());
-    if let Some(problem) = &*health.encryption.problem.lock() {
-        add(
-            Code::RestartWouldFail,
-            Some(&format!("a restart of this member would fail: {problem}")),
-        );
+    for obstacle in restart::obstacles(health) {
+        add(Code::RestartWouldFail, Some(&obstacle));
     }
     add(
         Code::ShadowDiffers,
@@ -88,6 +85,10 @@ pub(crate) fn current(health: &Health) -> Vec<Condition> {
     }
     add(Code::RollbackClosed, migration::problem(health).as_deref());
     add(Code::BackupFailing, health.backup.as_ref().and_then(BackupStatus::problem).as_deref());
+    for problem in health.quota.problems() {
+        add(Code::QuotaExceeded, Some(&problem));
+    }
+    conditions.extend_from_slice(&health.expiry.lock().conditions);
     conditions.extend(health.reader.alarms().iter().map(condition::of_alarm));
     conditions
 }

@@ -1,17 +1,20 @@
 //! What a member reports about itself and the others: its [conditions] and [status], the
-//! [states](member_states) and [overview] of all members, the [verdict] on the cluster, and the
-//! state of a [migration].
+//! [states](member_states) and [overview] of all members, the [verdict] on the cluster, the
+//! state of a [migration], the expiry of its [certificates], and the obstacles to its [restart].
 
+pub(crate) mod certificates;
 pub(crate) mod conditions;
 pub(crate) mod member_states;
 pub(crate) mod migration;
 pub(crate) mod overview;
+pub(crate) mod restart;
 pub(crate) mod status;
 pub(crate) mod verdict;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
 use retcd_config::Config;
 use retcd_state_machine::Reader;
 use retcd_storage_thread::encryption::Encryption;
@@ -19,6 +22,7 @@ use tokio::sync::Semaphore;
 
 use crate::backup::BackupStatus;
 use crate::calls::CallContext;
+use crate::maintenance::quota::QuotaCheck;
 use crate::membership::self_repair::SelfRepair;
 use crate::node::Node;
 
@@ -36,6 +40,9 @@ pub(crate) struct Health {
     /// One permit: overviews are computed one at a time.
     reporting: Arc<Semaphore>,
     rollback: migration::DiskFacts,
+    pub(crate) quota: QuotaCheck,
+    expiry: Mutex<certificates::Expiry>,
+    obstacles: Mutex<restart::Obstacles>,
 }
 
 impl Health {
@@ -50,6 +57,9 @@ impl Health {
             config: calls.config.clone(),
             reader: calls.reader.clone(),
             rollback: migration::DiskFacts::read(&node.local.profile().layout),
+            quota: QuotaCheck::new(calls.config.clone(), node.clone(), calls.reader.clone()),
+            expiry: Mutex::default(),
+            obstacles: Mutex::new(restart::Obstacles::new(&calls.config)),
             node,
             calls,
             encryption,

@@ -5,3 +5,4 @@ pub(crate) mod alarms;
 pub(crate) mod auto_compaction;
 pub(crate) mod auto_defrag;
 pub(crate) mod key_rotation;
+pub(crate) mod quota;

@@ -16,7 +16,14 @@ const EXCERPT_BYTES: usize = 256 << 10;
 /// How often a follower that is catching up is checked for free slots. This polls only local state.
 const BUSY_POLL: Duration = Duration::from_millis(5);
 
-pub(crate) async fn send_evicted_entries(node: &Node, keys: &Keys) {
+/// A member for which `may_exceed_quota` holds gets a snapshot instead, whose size is checked.
+pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
+    node: &Node,
+    keys: &Keys,
+    may_exceed_quota: impl Fn(u64) -> F,
+) {
+    // When each member last got entries. Its quota is checked once per catch-up.
+    let mut checked: BTreeMap<u64, Instant> = BTreeMap::new();
     let idle_poll = 2 * node.local.settings.heartbeat_interval;
     let new_reader =
         || ExcerptReader::new(node.local.profile().layout.wal_dir(), keys.clone(), EXCERPT_BYTES);
@@ -24,11 +31,17 @@ pub(crate) async fn send_evicted_entries(node: &Node, keys: &Keys) {
     loop {
         // An open reader would keep purged segments on the disk.
         readers.retain(|_, (_, used)| used.elapsed() < node.local.election_timeout());
+        checked.retain(|_, at| at.elapsed() < node.local.request_timeout());
         let all = node.replica.raft().evicted_entries();
         if all.is_empty() {
             tokio::time::sleep(if readers.is_empty() { idle_poll } else { BUSY_POLL }).await;
         }
         for wanted @ EvictedEntries { member, first, last, term, .. } in all {
+            if !checked.contains_key(&member) && may_exceed_quota(member).await {
+                node.replica.raft().compact_log(first);
+                continue;
+            }
+            checked.insert(member, Instant::now());
             let mut reader = readers.remove(&member).map_or_else(new_reader, |(reader, _)| reader);
             let read = move || (reader.read_term(&RealFs, first..=last, term), reader);
             let Ok((result, reader)) = tokio::task::spawn_blocking(read).await else { return };

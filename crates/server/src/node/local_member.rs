@@ -16,6 +16,7 @@ pub(crate) struct NodeSettings {
     pub(crate) directories: Directories,
     pub(crate) is_shadow: bool,
     pub(crate) access_log: Option<Arc<AccessLog>>,
+    pub(crate) quota_bytes: Option<u64>,
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
     /// See [`Config::peer_timeout`](retcd_config::Config::peer_timeout).

@@ -202,10 +202,16 @@ impl Proposer {
         (self.channels.new_request_id() & i64::MAX.cast_unsigned()).cast_signed()
     }
 
-    /// True only for a voter: a learner's quota must not stop the writes of the cluster. A joining member is not in its
-    /// own member list until it has caught up.
-    pub(crate) fn enforces_quota(&self) -> bool {
+    /// Whether this member raises NOSPACE if a write of `charge` bytes exceeds its quota.
+    ///
+    /// A learner's quota must not stop the writes of the cluster. A joining member is not in its
+    /// own member list until it has caught up. Beside etcd members the records alone must fill the
+    /// quota, because etcd's file can be smaller than this member's.
+    pub(crate) fn enforces_quota(&self, charge: u64) -> bool {
+        let fills = |quota| self.reader.record_totals().1 + charge >= quota;
         self.reader.member(self.local.ids.member).is_some_and(|member| !member.is_learner)
+            && (self.local.settings.quota_bytes.is_some_and(fills)
+                || !self.reader.may_have_etcd_members())
     }
 
     /// Raises the NOSPACE alarm for this member. A failure is ignored: the write is refused anyway.
@@ -219,7 +225,7 @@ impl Proposer {
 
     /// Raises the NOSPACE alarm without waiting. The commit loop calls this.
     pub(crate) fn raise_no_space_alarm_detached(&self) {
-        if !self.reader.has_alarm(pb::AlarmType::Nospace) && self.enforces_quota() {
+        if !self.reader.has_alarm(pb::AlarmType::Nospace) && self.enforces_quota(0) {
             let _ = self.propose_detached(Request::Alarm, &self.no_space_alarm(), None);
         }
     }

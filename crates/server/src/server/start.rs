@@ -122,6 +122,7 @@ impl Member {
             profile: profile.clone(),
             directories: directories.clone(),
             is_shadow,
+            quota_bytes: config.quota_backend_bytes,
             request_bytes_max: config.max_request_bytes,
             request_timeout: config.request_timeout(),
             peer_timeout: config.peer_timeout(),

@@ -13,7 +13,7 @@ use tokio_util::task::TaskTracker;
 use self::Members::{All, Arbiter, NotShadow, Shadow, WithKeys};
 use super::Member;
 use crate::corruption::{compactions, own_data, periodic};
-use crate::health::{conditions, migration};
+use crate::health::{certificates, conditions, migration, restart};
 use crate::maintenance::{alarms, auto_compaction, auto_defrag, key_rotation};
 use crate::membership::{admission, list_repair, publish, self_repair, versions};
 use crate::node::{LocalMember, arbiter, catch_up, history_mark, ticks};
@@ -26,7 +26,10 @@ const TASKS: &[Task] = &[
     task(All, |s| ticks::tick(&s.node, &s.config).boxed()),
     task(All, |s| ticks::advance(&s.node, &s.config).boxed()),
     task(All, |s| history_mark::write(&s.node, &s.reader).boxed()),
-    task(WithKeys, |s| catch_up::send_evicted_entries(&s.node, &s.encryption.keys).boxed()),
+    task(WithKeys, |s| {
+        let may_exceed_quota = |member| s.health.quota.may_exceed(member);
+        catch_up::send_evicted_entries(&s.node, &s.encryption.keys, may_exceed_quota).boxed()
+    }),
     task(Arbiter, |s| arbiter::report_log_start(&s.node).boxed()),
     task(Arbiter, |s| arbiter::send_missing_entries(&s.node, &s.encryption.keys).boxed()),
     // Services.
@@ -54,6 +57,8 @@ const TASKS: &[Task] = &[
     // Health and load.
     task(All, |s| conditions::log(&s.health).boxed()),
     task(All, |s| conditions::probe_reads(&s.health).boxed()),
+    task(All, |s| restart::track(&s.health).boxed()),
+    task(All, |s| certificates::track(&s.health).boxed()),
     task(All, |s| migration::track_free_space(&s.health).boxed()),
     task(All, |s| s.calls.load.measure(s.node.local.metrics(), s).boxed()).locking_the_store(),
     // Shadow.

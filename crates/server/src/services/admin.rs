@@ -10,7 +10,7 @@ use retcd_telemetry::metrics::{Metrics, Sources};
 
 use super::Services;
 use crate::calls::guard;
-use crate::health::conditions;
+use crate::health::{certificates, conditions};
 
 impl HealthSource for Services {
     fn has_leader(&self) -> bool {
@@ -120,6 +120,7 @@ impl Sources for Services {
             let labels = [condition.code().as_str_name(), condition.severity().as_str_name()];
             metrics.member_condition.with(labels).set(1.0);
         }
+        certificates::sample(&self.health, metrics);
         metrics.member_kind.clear();
         metrics.member_kind.with([self.node.status.kind().name()]).set(1.0);
         metrics.observer_source.clear();

@@ -12,6 +12,7 @@ use aws_lc_rs::digest;
 use bytes::{Bytes, BytesMut};
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
+use retcd_conversion::needed_quota;
 use retcd_http_server::grpc::{MessageStream, Metadata, push_message};
 use retcd_peer::Chunks;
 use retcd_state_machine::auth::Action;
@@ -50,8 +51,8 @@ impl Snapshot {
                     "a snapshot is sent to a client; unlike the data directory it is not encrypted"
                 );
             }
-            if let Some(quota_bytes) =
-                services.config.quota_backend_bytes.filter(|quota| export.bytes > *quota)
+            let needed = needed_quota(export.bytes);
+            if let Some(quota_bytes) = services.config.quota_backend_bytes.filter(|it| needed > *it)
             {
                 tracing::warn!(
                     snapshot_bytes = export.bytes,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use retcd_config::Config;
+use retcd_health::metrics::Metrics;
 use retcd_net::{Dialer, Url};
 use retcd_peer::client::Client;
 use retcd_state_machine::Reader;
@@ -34,8 +35,7 @@ pub(crate) async fn measure(
 ) {
     let Some(shadow) = shadow else { return };
     let Node { local, database, reads, .. } = node;
-    let mut dialers: Vec<_> =
-        identities(config).into_iter().flat_map(|it| Dialer::new(it, None)).collect();
+    let mut dialers = dialers(config);
     let (mut earlier, mut pause) = (BTreeMap::new(), PAUSE_MIN);
     let mut note = |id, sample: Sample| {
         let Sample { cpu_seconds, memory_bytes, database_bytes } = sample;
@@ -59,7 +59,7 @@ pub(crate) async fn measure(
             Sample { cpu_seconds: metrics::cpu_seconds(), memory_bytes, database_bytes },
         );
         for voter in voters(reader, local.member_id()) {
-            match fetch(&mut dialers, &voter, request_timeout(local)).await {
+            match fetch(&mut dialers, &voter, request_timeout(local), parse).await {
                 Ok(sample) => note(voter.id, sample),
                 Err(error) => shadow.note_usage(voter.id, Err(error)),
             }
@@ -69,8 +69,28 @@ pub(crate) async fn measure(
     }
 }
 
+/// The value of a metric of `member`, if it serves clients and accepts a certificate of this member.
+pub(crate) async fn fetch_metric(
+    config: &Config,
+    member: &Member,
+    name: &str,
+    limit: Duration,
+) -> Option<f64> {
+    let (mut dialers, parse) = (dialers(config), |text: &str, id| metrics_of(text, id)?.sum(name));
+    tokio::time::timeout(limit, fetch(&mut dialers, member, limit, parse)).await.ok()?.ok()
+}
+
+fn dialers(config: &Config) -> Vec<Dialer> {
+    identities(config).into_iter().flat_map(|it| Dialer::new(it, None)).collect()
+}
+
 /// Leaves the dialer that has worked in first place, since a voter logs each rejected handshake.
-async fn fetch(dialers: &mut [Dialer], voter: &Member, limit: Duration) -> Result<Sample, String> {
+async fn fetch<T>(
+    dialers: &mut [Dialer],
+    voter: &Member,
+    limit: Duration,
+    parse: impl Fn(&str, u64) -> Option<T>,
+) -> Result<T, String> {
     let mut error = "the member has no client URL".to_owned();
     for _ in 0..dialers.len() {
         for url in voter.client_urls.iter().filter_map(|url| Url::parse(url).ok()) {
@@ -87,15 +107,20 @@ async fn fetch(dialers: &mut [Dialer], voter: &Member, limit: Duration) -> Resul
 }
 
 /// `None` unless these are the metrics of `member`: a client URL on localhost leads to another process.
+fn metrics_of(text: &str, member: u64) -> Option<Metrics> {
+    let (metrics, id) = (Metrics::parse(text), format!("{member:x}"));
+    let is_of_member = metrics.active("etcd_server_id", "server_id").any(|it| *it == id);
+    is_of_member.then_some(metrics)
+}
+
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "sizes are whole numbers"
 )]
 fn parse(text: &str, member: u64) -> Option<Sample> {
-    let metrics = retcd_health::metrics::Metrics::parse(text);
+    let metrics = metrics_of(text, member)?;
     let value = |name| metrics.sum(name).filter(|value| value.is_finite());
-    metrics.active("etcd_server_id", "server_id").find(|id| *id == format!("{member:x}"))?;
     Some(Sample {
         cpu_seconds: value("process_cpu_seconds_total")?,
         memory_bytes: value("process_resident_memory_bytes")? as u64,

@@ -58,7 +58,7 @@ pub(super) async fn rule_out_old_members(
     }
 }
 
-pub(super) fn check_pin(config: &Config, found: u64) -> Result<(), Error> {
+pub fn check_pin(config: &Config, found: u64) -> Result<(), Error> {
     let other = config.joining.cluster_id.filter(|pinned| *pinned != found);
     other.map_or(Ok(()), |pinned| Err(Error::NotPinnedCluster { pinned, found }))
 }

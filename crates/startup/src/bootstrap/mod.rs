@@ -37,7 +37,7 @@ use retcd_storage::data_dir::{DataDir, has_member_files, is_bbolt};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, Wal};
 
-pub use self::checks::refuse_old_members;
+pub use self::checks::{check_pin, refuse_old_members};
 pub use self::error::Error;
 pub(crate) use self::existing_cluster::Joined;
 use self::existing_cluster::{find_running_cluster, join};

@@ -161,6 +161,7 @@ retcd_limit_allowed gauge scope,name,amount -
 retcd_limit_used gauge scope,name,amount -
 retcd_limit_refused_total counter scope,name -
 retcd_data_copies gauge - -
+retcd_certificate_expiry_timestamp_seconds gauge flag -
 retcd_member_condition gauge code,severity -
 retcd_member_kind gauge kind -
 retcd_member_needed gauge member_id -
