@@ -21,6 +21,9 @@ use retcd_startup::member_profile::MemberProfile;
 use retcd_startup::{auth_file, bootstrap};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Source;
+use retcd_storage::fs::RealFs;
+use retcd_storage::snapshot::Snapshots;
+use retcd_storage::wal;
 use retcd_storage_thread::encryption::Encryption;
 use retcd_tokens::{AuthToken, Signer};
 use rustix::fs::{Access, access};
@@ -104,6 +107,7 @@ impl Check {
         if serves_tls(&next) {
             self.tls(UrlKind::Client, &next.client_security);
         }
+        self.log_files();
         self.permissions(&next);
         next.force_new_cluster
     }
@@ -205,6 +209,24 @@ impl Check {
                 flag(name, &settings.crl_file),
                 tls::check_revocation_list(&settings.crl_file),
             );
+        }
+    }
+
+    /// Checks that the WAL has every segment since the newest snapshot file.
+    fn log_files(&mut self) {
+        let layout = &self.local.profile().layout;
+        let snapshots = Snapshots::new(Arc::new(RealFs), &layout.snap_dir());
+        let Ok(newest) = snapshots.with_keys(self.encryption.keys.clone()).newest() else { return };
+        let index = newest.and_then(|it| it.metadata).map_or(0, |it| it.index);
+        match wal::segments_from_index(&RealFs, &layout.wal_dir(), index) {
+            Ok(_) | Err(wal::Error::Io { .. }) => {}
+            Err(error) => {
+                let failure = format!(
+                    "a WAL segment or snapshot file is missing ({error}); wait for the member's \
+                     next snapshot (see --snapshot-count), or replace the member"
+                );
+                self.failures.insert(failure, CHECKS);
+            }
         }
     }
 

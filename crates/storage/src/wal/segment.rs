@@ -68,7 +68,10 @@ pub fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<SegmentName>, Error> {
 }
 
 /// The segments with the entries after `index`: from the newest one that starts at or below it.
-pub(super) fn from_index(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Vec<SegmentName>, Error> {
+///
+/// # Errors
+/// The directory cannot be listed, or one of these segments is missing.
+pub fn from_index(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Vec<SegmentName>, Error> {
     let mut names = list(fs, dir)?;
     let first = names
         .iter()

@@ -3,7 +3,10 @@
 use std::fs;
 use std::time::{Duration, SystemTime};
 
-use retcd_testkit::fixture::etcdctl;
+use retcd_api::etcdserverpb::PutRequest;
+use retcd_storage::fs::RealFs;
+use retcd_storage::wal;
+use retcd_testkit::fixture::{client_of, etcdctl};
 use retcd_testkit::wait::{Deadline, equal, until_blocking};
 use retcd_testkit::{
     Authority, Cluster, MemberPlan, Plan, Port, Server, TIMEOUT, clean_command, http,
@@ -11,6 +14,7 @@ use retcd_testkit::{
 };
 
 use super::tls_members;
+use crate::fixture::put;
 
 const RESTART: &str = "RESTART_WOULD_FAIL";
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -108,6 +112,22 @@ async fn each_missing_file_is_named() {
         fs::rename(aside(file), authority.path(file)).unwrap();
     }
     until_condition(&cluster.endpoint(0), RESTART, false);
+}
+
+#[tokio::test]
+async fn a_deleted_wal_segment_is_an_obstacle_until_the_next_snapshot() {
+    let mut cluster = Cluster::start(Plan::new(1).with_args(&["--snapshot-count=200"])).await;
+    let (client, dir) = (client_of(&cluster, 0), cluster.data_dir(0).join("member/wal"));
+    while wal::list_segments(&RealFs, &dir).unwrap().len() < 2 {
+        client.put(PutRequest { value: vec![0; 1 << 20].into(), ..put("k", "") }).await.unwrap();
+    }
+    fs::remove_file(wal::list_segments(&RealFs, &dir).unwrap()[0].path(&dir)).unwrap();
+    cluster.process(0).expect("a WAL segment or snapshot file is missing", TIMEOUT);
+    for _ in 0..200 {
+        client.put(put("k", "v")).await.unwrap();
+    }
+    until_condition(&cluster.endpoint(0), RESTART, false);
+    cluster.restart(0).await;
 }
 
 #[tokio::test]
