@@ -109,6 +109,14 @@ pub(crate) fn make(facts: &Facts, verdict: &Verdict, checks: &mut [Check]) -> Ve
         finding.steps = numbers.collect();
         finding.fix = fix(&steps);
     }
+    let is_any_unheard = facts.list.is_none()
+        || !facts.silent_endpoints.is_empty()
+        || facts.members.iter().any(|it| it.status().is_none());
+    if is_any_unheard && let Some(step) = plan.iter_mut().find(|it| it.action == Action::Repair) {
+        step.text += " Before any repair or start, remove --force-new-cluster from all hosts' \
+                      settings. Do not reconnect a member that has run with it alone: it would stop \
+                      the others.";
+    }
     let has_no_hashes = facts.request.scope == Scope::Members && !needs_hashes;
     let flags: &[&str] = if has_no_hashes { &["--no-hashes"] } else { &[] };
     let text = "Examine the cluster again. The next plan may have further steps.";

@@ -20,6 +20,7 @@ impl Facts {
 
     /// Returns a voter that has served a linearizable read, or else the step that says what is
     /// missing.
+    #[expect(clippy::result_large_err, reason = "it is called twice per report")]
     pub(super) fn verify<'a>(&self, kept: &[&'a MemberFacts]) -> Result<&'a MemberFacts, Step> {
         let wait = |cause: String| {
             let text =
@@ -49,7 +50,7 @@ impl Facts {
             );
             return Err(Step::new(Action::Decide, text, []).about(ahead));
         }
-        let copies = Vec::from_iter(kept.iter().copied().filter(|it| it.can_hash()));
+        let copies: Vec<_> = kept.iter().copied().filter(|it| it.can_hash()).collect();
         let mut digests = copies.windows(2).map(|pair| [&pair[0].digest, &pair[1].digest]);
         if digests.clone().any(|pair| pair.iter().any(|it| it.is_err())) {
             return Err(wait(format!("`doctor` must compare the hashes of {}.", names(copies))));
@@ -93,10 +94,13 @@ impl Facts {
     /// `doctor` sees neither logs nor stopped members, so it does not choose among the survivors.
     fn positions(&self) -> Step {
         let position = |member: &MemberFacts| {
-            let place = member.status().map_or("has not answered".to_owned(), |status| {
-                let (term, index) = (status.raft_term, status.raft_applied_index);
-                format!("is at revision {} (term {term}, index {index})", member.revision())
-            });
+            let place = member.status().map_or_else(
+                || "has not answered".to_owned(),
+                |status| {
+                    let (term, index) = (status.raft_term, status.raft_applied_index);
+                    format!("is at revision {} (term {term}, index {index})", member.revision())
+                },
+            );
             let is_wrong = self.is_lost(member) || self.comparison().names(member.id());
             let doubt = if is_wrong { ", and its data counts as wrong" } else { "" };
             format!("{} ({}) {place}{doubt}", member.name, member.kind.name())

@@ -18,8 +18,7 @@ pub(super) fn steps(facts: &Facts, member: &MemberFacts) -> Vec<Step> {
         return vec![not_started(facts, member)];
     }
     let check = "Read the log. Repair the network or the disk if they fail, and restart the member \
-                 if it hangs. First remove any --force-new-cluster from its settings. Do not \
-                 reconnect a member that has run with it alone: it would stop the others.";
+                 if it hangs.";
     let start = "Set ETCD_DATA_DIR to its --data-dir, and ETCD_WAL_DIR to its --wal-dir if it has \
                  one. This starts the member only if it has data: without data it could bootstrap \
                  a second cluster.";

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::diagnosis::{Action, PlanStep, Risk, parse_id};
 use super::incident::{Incident, is_responsive};
 use super::shell::Shell;
+use super::troubles::FORCE_FLAG;
 use crate::run::Run;
 use crate::run::host::{Bootstrap, State};
 use crate::run::steps::DWELL;
@@ -117,6 +118,10 @@ impl Run {
                 }
             }
             Action::Repair => {
+                // The operator reads the hosts' settings only if the step asks for that.
+                if step.text.contains(FORCE_FLAG) && incident.has(Trouble::ForcedCluster) {
+                    self.decide(incident);
+                }
                 for slot in host.map_or_else(|| self.slots(|_| true), |slot| vec![slot]) {
                     self.repair_environment(incident, slot);
                     let is_down = self.hosts[slot].running.is_none();

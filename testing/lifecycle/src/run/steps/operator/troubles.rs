@@ -108,7 +108,7 @@ impl Run {
         incident.spoiled.extend(members.map(|(id, _)| *id));
         let voters = self.slots(Host::has_vote);
         let intact = voters.iter().filter(|slot| !destroyed.contains(slot)).count();
-        incident.needs_recovery = intact <= (voters.len() + incident.unstarted_voters) / 2;
+        incident.needs_recovery = 2 * intact <= voters.len() + incident.unstarted_voters;
         Ok(())
     }
 
@@ -169,7 +169,8 @@ impl Run {
             self.dismiss(other).await?;
         }
         self.stop(&[slot]).await?;
-        (self.hosts[slot].extra_flag, self.hosts[slot].is_seed) = (Some(FORCE_FLAG), true);
+        self.set_force_flag(slot);
+        self.hosts[slot].is_seed = true;
         self.start(slot, State::Up);
         self.await_serving(&[slot]).await?;
         incident.wrong_flags.insert(slot);
@@ -278,7 +279,7 @@ impl Run {
         self.kill(slot).await?;
         if keeps_data {
             // A member that reaches this host learns that it was removed, and exits.
-            self.hosts[slot].extra_flag = Some(FORCE_FLAG);
+            self.set_force_flag(slot);
             self.cut_off(slot);
             self.update_links();
         } else {
@@ -288,6 +289,13 @@ impl Run {
         }
         self.start(slot, State::Up);
         Ok(())
+    }
+
+    /// A member refuses the flag together with `--join`.
+    fn set_force_flag(&mut self, slot: usize) {
+        let members = self.initial_cluster(&[slot]);
+        self.hosts[slot].bootstrap = Bootstrap::Static { members, state: "existing" };
+        self.hosts[slot].extra_flag = Some(FORCE_FLAG);
     }
 
     /// The cut belongs to the network, so it outlasts a restart.
