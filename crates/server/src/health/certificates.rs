@@ -102,6 +102,15 @@ impl Expiry {
     }
 }
 
+/// What is wrong now with the certificates in files that the member does not use yet.
+pub(super) fn invalid(kind: UrlKind, settings: &Settings) -> impl Iterator<Item = String> {
+    let (mut files, mut expiry) = (CertificatesInUse::default(), Expiry::default());
+    files.refresh(settings);
+    expiry.add(kind, settings, &files);
+    let invalid = expiry.conditions.into_iter().filter(|it| it.code() == Code::CertificateInvalid);
+    invalid.map(|it| it.evidence)
+}
+
 fn problem(valid: &RangeInclusive<i64>, now: i64) -> Option<(Code, &'static str, i64)> {
     let (start, end) = (*valid.start(), *valid.end());
     // Short-lived certificates are renewed automatically, usually with a third of the lifetime left.

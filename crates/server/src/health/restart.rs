@@ -17,6 +17,7 @@ use retcd_backup::{BackupLocation, Keys};
 use retcd_config::logging::Output;
 use retcd_config::{Command, Config, Security, Sources, UrlKind};
 use retcd_net::tls::{self, Connector, Settings};
+use retcd_ports::listeners::self_signed_dir;
 use retcd_startup::member_profile::MemberProfile;
 use retcd_startup::{auth_file, bootstrap};
 use retcd_storage::data_dir::Layout;
@@ -29,7 +30,7 @@ use retcd_tokens::{AuthToken, Signer};
 use rustix::fs::{Access, access};
 
 use super::Health;
-use super::certificates::{flag_prefix, serves_tls};
+use super::certificates::{self, flag_prefix, serves_tls};
 use crate::node::LocalMember;
 
 const PERIOD: Duration = Duration::from_secs(2);
@@ -103,9 +104,9 @@ impl Check {
         let next = reloaded.map_or_else(|| self.running.clone(), Arc::from);
         self.identity(&next);
         self.keys(&next);
-        self.tls(UrlKind::Peer, &next.peer_security);
+        self.tls(UrlKind::Peer, &next, |it| &it.peer_security);
         if serves_tls(&next) {
-            self.tls(UrlKind::Client, &next.client_security);
+            self.tls(UrlKind::Client, &next, |it| &it.client_security);
         }
         self.log_files();
         self.permissions(&next);
@@ -169,14 +170,26 @@ impl Check {
             self.note("--backup-key-file", Keys::read(path));
         }
         if self.running.backup.as_ref().is_none_or(|it| it.location != backup.location) {
-            self.note("--backup-url", BackupLocation::new(&backup.location, &next.data_dir));
+            // The error would quote the URL, which may have a password.
+            let location = BackupLocation::new(&backup.location, &next.data_dir);
+            self.note("--backup-url", location.map_err(|_| "its new value is not valid"));
         }
     }
 
-    fn tls(&mut self, kind: UrlKind, security: &Security) {
-        let (settings, prefix) = (&security.tls, flag_prefix(kind));
-        if security.is_automatic && settings.is_empty() {
+    fn tls(&mut self, kind: UrlKind, next: &Config, security: fn(&Config) -> &Security) {
+        let (settings, prefix) = (&security(next).tls, flag_prefix(kind));
+        if let Some(dir) = self_signed_dir(next, kind) {
+            let (cert_file, key_file) = (dir.join("cert.pem"), dir.join("key.pem"));
+            // A start makes both again if one is missing.
+            if cert_file.exists() && key_file.exists() {
+                let own = Settings { cert_file, key_file, ..Settings::default() };
+                self.note(format!("--{prefix}auto-tls"), Connector::new(&own, &[], true));
+            }
             return;
+        }
+        // The files in use have their own condition.
+        if *settings != security(&self.running).tls {
+            certificates::invalid(kind, settings).for_each(|it| self.fail(it, CHECKS));
         }
         let is_set = |path: &Path| !path.as_os_str().is_empty();
         let flag = |name: &str, path: &Path| format!("--{prefix}{name}={}", path.display());
@@ -219,7 +232,13 @@ impl Check {
         let Ok(newest) = snapshots.with_keys(self.encryption.keys.clone()).newest() else { return };
         let index = newest.and_then(|it| it.metadata).map_or(0, |it| it.index);
         match wal::segments_from_index(&RealFs, &layout.wal_dir(), index) {
-            Ok(_) | Err(wal::Error::Io { .. }) => {}
+            Ok(segments) => {
+                let dir = layout.wal_dir();
+                for path in segments.iter().map(|it| it.path(&dir)).filter(|it| it.exists()) {
+                    self.writable("the WAL", &path, Access::READ_OK);
+                }
+            }
+            Err(wal::Error::Io { .. }) => {}
             Err(error) => {
                 let failure = format!(
                     "a WAL segment or snapshot file is missing ({error}); wait for the member's \
@@ -255,7 +274,12 @@ impl Check {
                     existing = parent;
                 }
             }
-            self.writable(flag, existing, Access::EXISTS);
+            if existing == path && path.is_dir() {
+                self.fail(format!("{flag}: {} is a directory", path.display()), CHECKS);
+            }
+            // The dot requires a directory.
+            let existing = if existing == path { path.clone() } else { existing.join(".") };
+            self.writable(flag, &existing, Access::EXISTS);
         }
     }
 

@@ -90,21 +90,22 @@ impl QuotaCheck {
         {
             problems.push(
                 "this member's database exceeds its quota, so it will raise NOSPACE at the latest \
-                 when the last etcd member has migrated; compact and defragment, or raise \
-                 --quota-backend-bytes"
+                 when no etcd member and no --hold-cluster-version is left; compact and defragment, \
+                 or raise --quota-backend-bytes"
                     .to_owned(),
             );
         }
         problems
     }
 
-    /// Whether member `id` may run etcd, and reach its quota before it has replayed the log.
-    pub(crate) async fn may_exceed(&self, id: u64) -> bool {
+    /// Whether member `id` may run etcd, and reach its quota while it replays `log_bytes` of entries.
+    /// They may hold versions that are compacted by now.
+    pub(crate) async fn may_exceed(&self, id: u64, log_bytes: u64) -> bool {
         let Some(member) = self.reader.member(id).filter(|_| !self.reader.is_retcd(id)) else {
             return false;
         };
         let quota = self.quota_of(&member).await;
-        quota.is_some_and(|quota| !self.fits(database_bytes_max(&self.reader), quota))
+        quota.is_some_and(|quota| !self.fits(database_bytes_max(&self.reader) + log_bytes, quota))
     }
 
     async fn open_for(&self, member: &Member, message: Message) -> io::Result<OutgoingSnapshot> {

@@ -66,6 +66,22 @@ async fn a_running_etcd_member_is_asked_for_its_quota() {
     client_of(&cluster, 0).put(put("k", "v")).await.unwrap();
 }
 
+#[tokio::test]
+async fn an_etcd_member_does_not_replay_compacted_history_beyond_its_quota() {
+    let Some(etcd) = real_etcd().map(|dir| MemberPlan::of(&dir.join("etcd"))) else { return };
+    let args = ["--snapshot-catchup-entries=1"];
+    let mut cluster = Cluster::start(Plan::new(1).with_args(&args).with_links()).await;
+    let learner = cluster.add(etcd.with_args(&["--quota-backend-bytes=3000000"]), true).await;
+    cluster.restart(0).await;
+    cluster.links().between(&[0], &[learner], Fault::Refused);
+    for _ in 0..100 {
+        fill(&cluster, 0, 1, 40 << 10).await;
+    }
+    etcdctl_of(&cluster, 0).expect(&["compaction", "--physical", "101"]);
+    cluster.links().heal();
+    cluster.process(learner).expect("applied snapshot", CLUSTER_TIMEOUT);
+}
+
 /// Each value takes a whole page of LMDB, twice its size.
 #[tokio::test]
 async fn a_larger_file_than_etcds_is_a_warning_instead_of_an_alarm() {

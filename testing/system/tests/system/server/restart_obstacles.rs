@@ -63,6 +63,7 @@ fn the_configuration_file_is_read_again() {
     let settings = format!("force-new-cluster: true\ncluster-id: ab\nlog-outputs: [{missing}]\n");
     for (text, evidence) in [
         (format!("{valid}{settings}"), &["has --force-new", "--cluster-id", "--log-outputs"][..]),
+        (format!("{valid}log-outputs: [{}]\n", server.dir().display()), &["is a directory"]),
         (valid.replace("data-dir: ", "data-dir: /other"), &["--data-dir is now /other"]),
         (format!("{valid}snapshot-count: many"), &["would fail: --config-file="]),
     ] {
