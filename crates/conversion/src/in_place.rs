@@ -13,7 +13,7 @@
 //! before step 4, since it cannot open the database.
 
 use std::io;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use retcd_storage::data_dir::{DataDir, Layout, check_removable};
@@ -35,7 +35,7 @@ const REPLACED: [&str; 7] =
 /// Called before each change of a directory. Tests simulate a crash with an error.
 pub(crate) type Checkpoint<'a> = &'a mut dyn FnMut() -> Result<(), Error>;
 
-/// Converts a data directory to etcd's format. The new files get the owner of the old database.
+/// Converts a data directory to etcd's format. The new files get the old database's owner and group access.
 ///
 /// # Errors
 /// As [`export`](crate::export()).
@@ -79,7 +79,8 @@ pub fn finish_export(dir: &DataDir) -> Result<(), Error> {
     remove_staging(layout)
 }
 
-pub(crate) fn is_interrupted(layout: &Layout) -> bool {
+/// Whether an export has reached its commit point, and has not ended.
+pub fn is_interrupted(layout: &Layout) -> bool {
     ready(layout).exists()
 }
 
@@ -111,9 +112,21 @@ fn stage(layout: &Layout, export: &Export) -> Result<PathBuf, Error> {
     let metadata = |path: &Path| path.metadata().map_err(Error::io("inspect", path));
     let old = metadata(&layout.backend_path())?;
     let set_owner = |path: &Path| {
-        if metadata(path)?.uid() != old.uid() {
-            chown(path, Some(old.uid()), Some(old.gid()))
-                .map_err(Error::io("set the owner of", path))?;
+        let new = metadata(path)?;
+        // The member may have its access through the group.
+        let group = old.mode() & 0o060;
+        if new.uid() != old.uid() || group != 0 && new.gid() != old.gid() {
+            let result = chown(path, Some(old.uid()), Some(old.gid()));
+            // The owner need not be in the group.
+            if new.uid() != old.uid() {
+                result.map_err(Error::io("set the owner of", path))?;
+            }
+        }
+        let group = if metadata(path)?.gid() == old.gid() { group } else { 0 };
+        let mode = new.mode() | group | if new.is_dir() && group != 0 { 0o010 } else { 0 };
+        if mode != new.mode() {
+            std::fs::set_permissions(path, PermissionsExt::from_mode(mode))
+                .map_err(Error::io("set the mode of", path))?;
         }
         std::fs::File::open(path).and_then(|it| it.sync_all()).map_err(Error::io("sync", path))
     };
@@ -141,7 +154,8 @@ fn try_replacement(layout: &Layout) -> Result<(), Error> {
         let (staged, moved) = (dir.join(STAGING).join("trial"), dir.join("export.tmp"));
         // The second rename replaces a file.
         let tried = (0..2).try_for_each(|_| create(&staged).and_then(|()| rename(&staged, &moved)));
-        tried.and(remove_if_present(&moved))?;
+        let removed = remove_if_present(&moved);
+        tried.and(removed)?;
         sync_dir(&dir)?;
         files(&dir, &REPLACED)?.iter().try_for_each(|old| check_removable(old))?;
     }
@@ -187,9 +201,15 @@ fn remove_staging(layout: &Layout) -> Result<(), Error> {
     let dirs = [layout.wal_dir().join(STAGING), layout.snap_dir().join(STAGING)];
     for dir in dirs.iter().filter(|dir| dirs[1].exists() && dir.exists()) {
         // An empty directory may still belong to root, and cannot be listed then.
-        std::fs::remove_dir(dir)
-            .or_else(|_| std::fs::remove_dir_all(dir))
-            .map_err(Error::io("remove", dir))?;
+        if std::fs::remove_dir(dir).is_ok() {
+            continue;
+        }
+        // Files that no export has written belong to the operator.
+        let own = ["/db", "/ready", "/trial", "/cleared"];
+        files(dir, &[&own[..], &REPLACED].concat())?
+            .iter()
+            .try_for_each(|it| remove_if_present(it))?;
+        let _ = std::fs::remove_dir(dir);
     }
     Ok(())
 }

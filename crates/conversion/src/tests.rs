@@ -540,6 +540,20 @@ fn an_export_in_place_survives_an_interruption_at_each_step() {
 }
 
 #[test]
+fn an_export_in_place_keeps_the_access_of_the_group_and_the_files_of_the_operator() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (_root, layout) = our_dir();
+    let (database, foreign) = (layout.backend_path(), layout.snap_dir().join("export/backup.db"));
+    std::fs::set_permissions(&database, PermissionsExt::from_mode(0o660)).unwrap();
+    std::fs::create_dir(layout.snap_dir().join("export")).unwrap();
+    std::fs::write(&foreign, "kept").unwrap();
+    export_in_place(&DataDir::open(layout).unwrap(), Target::default(), &Keys::default()).unwrap();
+    assert_eq!(database.metadata().unwrap().permissions().mode() & 0o777, 0o660);
+    assert_eq!(std::fs::read(foreign).unwrap(), b"kept");
+}
+
+#[test]
 fn an_export_in_place_that_could_not_finish_does_not_begin() {
     let (_root, layout) = our_dir();
     let segments = RealFs.list(&layout.wal_dir()).unwrap();

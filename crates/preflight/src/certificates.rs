@@ -9,12 +9,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use retcd_api::certificates::{Certificate, pem, provider, read_file};
 use retcd_config::{Config, UrlKind};
 use retcd_go_format::local_time::LocalTime;
-use retcd_net::tls::{Acceptor, Connector, Settings};
+use retcd_net::tls::{self, Acceptor, Connector, Settings};
 use retcd_net::{Bound, Dialer, Stream, Url, listener};
 use retcd_ports::listeners::{self, Listeners, self_signed_dir, tls_settings};
 
 use crate::scratch::Scratch;
-use crate::{Report, Topic};
+use crate::{Report, Topic, check_writable};
 
 /// A certificate that expires within this time gets a warning.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -32,7 +32,9 @@ pub(crate) async fn check(
     let mut trial = config.clone();
     if missing_self_signed(config).next().is_some() {
         scratch?.layout.data_dir().clone_into(&mut trial.data_dir);
-        KINDS.into_iter().for_each(|kind| link_self_signed(config, &trial, kind));
+        for kind in KINDS {
+            link_self_signed(config, &trial, kind);
+        }
     }
     let opened = open_listeners(&trial).and_then(|listeners| {
         let client = tls_settings(&trial, UrlKind::Client, &[])?;
@@ -97,6 +99,10 @@ fn open_listeners(config: &Config) -> Result<Listeners, listeners::Error> {
             let source = io::ErrorKind::AddrInUse.into();
             return Err(listener::Error::Bind { url: url.clone(), source });
         }
+        if let Some(dir) = url.socket_path().and_then(Path::parent) {
+            let failed = |source| listener::Error::Bind { url: url.clone(), source };
+            check_writable(&dir.join(".")).map_err(failed)?;
+        }
         Ok(Bound::in_process(url.clone()).0)
     })
 }
@@ -109,9 +115,9 @@ async fn check_listener(name: &str, settings: &Settings, report: &mut Report) ->
     let crl = &settings.crl_file;
     if settings.requires_client_certificates()
         && !crl.as_os_str().is_empty()
-        && let Err(error) = std::fs::File::open(crl)
+        && let Err(error) = tls::check_revocation_list(crl)
     {
-        report.error(Topic::Tls, format!("{name} TLS: open {}: {error}", crl.display()));
+        report.error(Topic::Tls, format!("{name} TLS: {}: {error}", crl.display()));
     }
     // This handshake verifies no certificate. It fails if no cipher suite fits the key.
     let open = Settings { client_cert_auth: false, trusted_ca_file: "".into(), ..settings.clone() };

@@ -12,7 +12,8 @@ use retcd_api::etcdserverpb::AlarmType;
 use retcd_api::walpb;
 use retcd_config::Config;
 use retcd_conversion::{
-    DryRun, LiveFile, Sample, SnapshotAndLog, check_storage_version, open_stored,
+    DryRun, LiveFile, Sample, SnapshotAndLog, check_storage_version, has_interrupted_export,
+    open_stored,
 };
 use retcd_replica::start;
 use retcd_startup::files::{database_options, state_machine_config};
@@ -23,9 +24,10 @@ use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_state_machine::{Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Options};
-use retcd_storage::data_dir::{DataDir, Layout, has_member_files, is_bbolt, is_lmdb};
+use retcd_storage::data_dir::{DataDir, Layout, is_bbolt, is_lmdb};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{DryRunFs, RealFs};
+use retcd_storage::new_data_dir::NewDataDir;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, Replayed};
 
@@ -86,6 +88,13 @@ fn locate(config: &Config, report: &mut Report) -> Option<(Layout, bool)> {
     report.require(Topic::Data, exclusive_dir::check(config));
     let layout = report.require(Topic::Data, MemberProfile::of(config))?.layout;
     report.require(Topic::Data, fence::check(&layout));
+    if has_interrupted_export(&layout) {
+        report.error(
+            Topic::Data,
+            "an export was interrupted: repeat it, or start retcd to finish it",
+        );
+        return None;
+    }
     let path = layout.backend_path();
     let is_converted = report.require(Topic::Data, is_lmdb(&path))?;
     if !path.exists() && !wal::exists(&RealFs, &layout.wal_dir()) {
@@ -178,12 +187,8 @@ fn check_restore(
 ) -> Option<Migration> {
     let urls = &config.initial_advertise_peer_urls;
     report.require(Topic::Settings, config.initial_cluster.check(&config.name, urls));
-    let data_dir = Some(&config.data_dir).filter(|dir| has_member_files(dir));
-    for dir in data_dir.into_iter().chain(config.wal_dir.iter().filter(|dir| dir.exists())) {
-        report.error(
-            Topic::Data,
-            format!("{} exists: move it away before the restore", dir.display()),
-        );
+    if let Err(error) = NewDataDir::check(Layout::new(&config.data_dir, config.wal_dir.clone())) {
+        report.error(Topic::Data, format!("{error}: move it away before the restore"));
     }
     let file: Option<Arc<dyn Backend>> = if report.require(Topic::Data, is_bbolt(path))? {
         let file = report.require(Topic::Data, LiveFile::open(path))?;

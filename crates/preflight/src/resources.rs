@@ -92,6 +92,7 @@ pub(crate) fn check_access(config: &Config, is_copy: bool, report: &mut Report) 
     let segments = files.filter(|path| path.extension().is_some_and(|it| it == "wal"));
     let mut paths = vec![layout.member_dir(), layout.snap_dir(), layout.wal_dir()];
     paths.extend(segments);
+    paths.extend(Some(layout.member_dir().join(".touch")).filter(|path| path.exists()));
     paths.extend(Some(layout.backend_path()).filter(|path| is_lmdb(path).unwrap_or(false)));
     paths.extend(certificates::missing_self_signed(config));
     let writable = |path: &PathBuf| {

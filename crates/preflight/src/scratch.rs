@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use retcd_command_line::termination::{Cleanup, clean_up_on_signal};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::fs::{Fs, RealFs};
+use retcd_storage::new_data_dir::SCRATCH_PREFIX;
 
 use crate::existing_ancestor;
 
-const PREFIX: &str = ".etcdutl-check-";
 /// A trial needs about a third of this. It must not take the last space of a running etcd.
 const FREE_BYTES_MIN: u64 = 32 << 20;
 /// The trial continues while a signal is handled, and may add files.
@@ -86,7 +86,7 @@ impl LockedDir {
     fn create(parent: &Path) -> io::Result<Self> {
         let parent = parent.canonicalize()?;
         loop {
-            let path = parent.join(format!("{PREFIX}{}", retcd_tokens::random_letters()));
+            let path = parent.join(format!("{SCRATCH_PREFIX}{}", retcd_tokens::random_letters()));
             let copy = path.clone();
             let on_signal = clean_up_on_signal(move || remove(&copy))?;
             keeping_time(&parent, || RealFs.create_dir_all(&path))?;
@@ -124,7 +124,7 @@ pub(crate) fn remove_leftovers(layout: &Layout) {
 
 fn remove_abandoned(parent: &Path) {
     for entry in parent.read_dir().into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+        if entry.file_name().to_string_lossy().starts_with(SCRATCH_PREFIX)
             && entry.file_type().is_ok_and(|kind| kind.is_dir())
             && let Ok(dir) = File::open(entry.path())
             && dir.try_lock().is_ok()

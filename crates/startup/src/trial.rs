@@ -33,7 +33,7 @@ pub fn start(
     runtime: &Runtime,
 ) -> Result<(), Error> {
     let mut config = config.clone();
-    config.data_dir = scratch.data_dir().to_owned();
+    scratch.data_dir().clone_into(&mut config.data_dir);
     config.wal_dir = Some(scratch.wal_dir());
     config.joining.urls.clear();
     let context = StartContext {

@@ -20,6 +20,8 @@ use crate::data_dir::{
 use crate::fs::RealFs;
 use crate::wal;
 
+/// Begins the names of the directories of `etcdutl check`, which has no data in them.
+pub const SCRATCH_PREFIX: &str = ".etcdutl-check-";
 /// A file that identifies a separate WAL directory, while only that one has its final name.
 const WAL_IDENTITY: &str = "wal-identity";
 
@@ -54,6 +56,18 @@ impl NewDataDir {
     /// # Errors
     /// The directories have other files; another process has locked them; I/O.
     pub fn begin(layout: Layout) -> Result<Self, Error> {
+        Self::checked(layout)?.prepare()
+    }
+
+    /// Makes the checks of [`begin`](Self::begin) that change nothing.
+    ///
+    /// # Errors
+    /// The directories have other files.
+    pub fn check(layout: Layout) -> Result<(), Error> {
+        Self::checked(layout).map(drop)
+    }
+
+    fn checked(layout: Layout) -> Result<Self, Error> {
         let (data_dir, wal_dir) = (resolved(layout.data_dir()), resolved(&layout.wal_dir()));
         let staged_wal = if data_dir.starts_with(&wal_dir) {
             None
@@ -64,10 +78,10 @@ impl NewDataDir {
             name.push(UNFINISHED);
             Some(name.into())
         };
-        let mut new = NewDataDir {
+        let new = NewDataDir {
             named: layout,
             layout: Layout::new(&data_dir, Some(wal_dir)),
-            staging: Layout::unfinished(data_dir.clone(), staged_wal),
+            staging: Layout::unfinished(data_dir, staged_wal),
             unfinished: Vec::new(),
             made: Vec::new(),
             wal_lock: None,
@@ -77,6 +91,11 @@ impl NewDataDir {
         if new.layout.wal_dir().exists() && !new.layout.is_unfinished() {
             return Err(Error::WalExists { path: new.named.wal_dir() });
         }
+        Ok(new)
+    }
+
+    fn prepare(self) -> Result<Self, Error> {
+        let (data_dir, mut new) = (self.layout.data_dir().to_owned(), self);
         new.make(&data_dir)?;
         new.lock = Some(DataDir::open_existing(new.layout.clone()).inspect_err(|_| {
             // The directory is another process's now.
@@ -225,6 +244,7 @@ fn is_wal_file(path: &Path) -> bool {
 fn has_only(dir: &Path, allowed: &[PathBuf]) -> bool {
     let is_allowed = |path: PathBuf| {
         allowed.contains(&path)
+            || path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(SCRATCH_PREFIX))
             || allowed.iter().any(|it| it.starts_with(&path)) && has_only(&path, allowed)
     };
     data_dir::list(dir).is_ok_and(|paths| paths.into_iter().all(is_allowed))

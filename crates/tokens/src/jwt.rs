@@ -305,7 +305,17 @@ fn key_pair(options: &Options) -> Result<Key, Error> {
     };
     let private = |path| family.private(&read(path)?).map_err(|reason| unusable(path, &reason));
     let private = options.private_key.as_deref().map(private).transpose()?;
-    let public = |path| public_key(&read(path)?).ok_or_else(|| unusable(path, "no public key"));
+    let public = |path| {
+        let key = public_key(&read(path)?).ok_or_else(|| unusable(path, "no public key"))?;
+        let is_of_type = match family {
+            Family::Rsa(_) => key.len() > 32 && key.starts_with(&[0x30]),
+            Family::Ecdsa(..) => key.len() > 32 && !key.starts_with(&[0x30]),
+            Family::Ed25519 => key.len() == 32,
+        };
+        is_of_type
+            .then_some(key)
+            .ok_or_else(|| unusable(path, "its type does not fit the sign method"))
+    };
     let public = options.public_key.as_deref().map(public).transpose()?;
     let of_private = private.as_ref().map(PrivateKey::public);
     let bytes = match (public, of_private) {
@@ -366,10 +376,9 @@ impl Family {
 }
 
 fn rsa_key(key: PrivateKeyDer<'static>, scheme: SignatureScheme) -> Result<PrivateKey, String> {
-    let key = provider()
-        .key_provider
-        .load_private_key(key)
-        .map_err(|error| format!("{}; an RSA key needs 1024 to 8192 bits", load_error(&error)))?;
+    let key = provider().key_provider.load_private_key(key).map_err(|error| {
+        format!("{}; an RSA key needs 1024 to 8192 bits and two primes", load_error(&error))
+    })?;
     let public = key.public_key().and_then(|info| der::public_key(&info).map(<[u8]>::to_vec));
     let pair = key.choose_scheme(&[scheme]).zip(public);
     let (signer, public) = pair.ok_or("its type or size does not fit the sign method")?;

@@ -28,7 +28,8 @@ pub(super) fn remove_copies(path: &Path) -> Result<(), Error> {
     let failed = |source| io_error("read", dir, source);
     for entry in std::fs::read_dir(dir).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        if name.as_encoded_bytes().starts_with(prefix.as_encoded_bytes()) {
+        let is_copy = name.as_encoded_bytes().starts_with(prefix.as_encoded_bytes());
+        if is_copy && !dir.join(&name).is_dir() {
             remove(&dir.join(name))?;
         }
     }

@@ -56,6 +56,7 @@ fn an_unusable_key_file_is_explained() {
         (block("ENCRYPTED PRIVATE KEY", "", b"secret"), KeyError::Encrypted),
         (block("RSA PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\n\n", b"secret"), KeyError::Encrypted),
         (block("OPENSSH PRIVATE KEY", "", b"secret"), KeyError::Encoding),
+        (block("RSA PRIVATE KEY", "", b"\x30\x06\x02\x01\x01\x02\x01\x0f"), KeyError::ManyPrimes),
     ] {
         assert_eq!(private_key(text.as_bytes()).err(), Some(error));
     }

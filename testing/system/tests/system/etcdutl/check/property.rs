@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::{last_file, listing, start, stop};
 
 /// Added to the command line. `DIR` is the seed's directory, with the files `key` and `text`.
-const SETTINGS: [&str; 24] = [
+const SETTINGS: [&str; 25] = [
     "--hold-cluster-version",
     "--force-new-cluster",
     "--self-heal=false",
@@ -37,6 +37,7 @@ const SETTINGS: [&str; 24] = [
     "--auth-token=jwt,sign-method=RS256,priv-key=DIR/member.key",
     "--listen-metrics-urls=https://127.0.0.1:0",
     "--listen-metrics-urls=http://CLIENT",
+    "--listen-metrics-urls=unix://DIR/none/socket",
     "--tls-max-version=TLS1.2 --cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
 ];
 
@@ -159,7 +160,7 @@ fn change_files(data: &Path, rng: &mut Rng) -> &'static str {
     let number = rng.number();
     let read_only = [data, &member, &member.join("snap"), &member.join("wal"), &segment, &database];
     let read_only = read_only[rng.index(read_only.len())].to_owned();
-    let changes: [(&str, &dyn Fn()); 12] = [
+    let changes: [(&str, &dyn Fn()); 13] = [
         ("a read-only path", &|| set_mode(&read_only, 0o500)),
         ("an unreadable data directory", &|| set_mode(data, 0o300)),
         ("a database that may not be linked", &|| {
@@ -177,11 +178,16 @@ fn change_files(data: &Path, rng: &mut Rng) -> &'static str {
         }),
         ("a truncated log", &|| open(&segment).set_len(number % 2048).unwrap()),
         ("a changed byte in the log", &|| {
-            open(&segment).write_all_at(b"x", number % 2048).unwrap()
+            open(&segment).write_all_at(b"x", number % 2048).unwrap();
         }),
         ("a truncated database", &|| open(&database).set_len(number % 6 * 4096).unwrap()),
         ("the log of another history", &|| {
             fs::write(member.join("wal/0000000000000001.history"), "").unwrap();
+        }),
+        ("directories of the operator", &|| {
+            for name in ["db.tmp.x", "export/old"] {
+                fs::create_dir_all(member.join("snap").join(name)).unwrap();
+            }
         }),
         ("an interrupted conversion", &|| {
             for name in ["db.tmp.convert", "db.tmp.keep", "db.bbolt"] {
