@@ -198,7 +198,13 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
             Ok(status.errors.iter().map(|it| condition::of_status_error(it)).collect())
         }
     };
-    let is_up = direct.is_some() || states.iter().any(|it| is_reached(it));
+    // Any etcd member may answer at a peer URL. Only a stream is opened under its ID.
+    let reports = || own.iter().flat_map(|it| it.states()).filter_map(|it| it.report.as_ref());
+    let has_stream =
+        reports().next().is_none() || reports().any(|it| it.connected_peers.contains(&member.id));
+    let is_up =
+        direct.is_some() || state.is_some() || has_stream && states.iter().any(|it| is_reached(it));
+    let header = seen.status.as_ref().ok().and_then(|it| it.header);
     let release = seen.metrics.as_ref().ok().and_then(Metrics::release);
     let trips = state.iter().flat_map(|state| &state.round_trips);
     let failed = direct.iter().flat_map(|it| it.states()).filter(|it| !is_reached(it));
@@ -212,17 +218,13 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
         has_open_peer_port: report.map(|it| it.has_open_peer_port),
         conditions,
         client_url,
+        answering_id: all.iter().find(|it| it.is_at(member)).and_then(|it| it.member_id),
         by_leader: None,
         reached_peers: reached_peers(direct, state.copied(), &seen),
         peer_errors: failed.filter_map(|it| Some((id_of(it)?, it.error.clone()))).collect(),
         round_trips: trips.map(|trip| (trip.member, trip.seconds)).collect(),
         unapplied_entries: 0,
-        current_revision: seen
-            .status
-            .as_ref()
-            .ok()
-            .and_then(|it| it.header)
-            .map_or(0, |it| it.revision),
+        current_revision: header.map_or(0, |it| it.revision),
         digest: Err(Missing::because("--no-hashes is set")),
         seen,
     }

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, Liveness, MemberFacts, Scope, names};
 use crate::hash_comparison::HashComparison;
-use crate::report::{Check, Severity};
+use crate::report::{Check, Finding, Severity};
 use crate::state::State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -82,12 +82,10 @@ impl Verdict {
     /// Withdraws the permission to restart if a finding speaks against it, and lists what the
     /// permission does not cover.
     pub(crate) fn follow(&mut self, facts: &Facts, checks: &[Check]) {
-        let mut findings = checks.iter().flat_map(|it| &it.findings);
-        self.may_restart &=
-            findings.all(|it| it.allows_restart() && it.severity < Severity::Critical);
-        let silent = names(
-            facts.members.iter().filter(|it| it.status().is_some() && !it.reports_obstacles()),
-        );
+        let allows = |it: &Finding| it.allows_restart() && it.severity < Severity::Critical;
+        self.may_restart &= checks.iter().flat_map(|it| &it.findings).all(allows);
+        let heard = facts.members.iter().filter(|it| it.status().is_some());
+        let silent = names(heard.filter(|it| !it.reports_obstacles()));
         if !silent.is_empty() && facts.request.scope != Scope::Service {
             self.unknown.push(format!(
                 "the variables, files and loaded CAs of {silent} (their release does not report them)"

@@ -94,16 +94,15 @@ impl Facts {
     /// `doctor` sees neither logs nor stopped members, so it does not choose among the survivors.
     fn positions(&self) -> Step {
         let position = |member: &MemberFacts| {
-            let place = member.status().map_or_else(
-                || "has not answered".to_owned(),
-                |status| {
-                    let (term, index) = (status.raft_term, status.raft_applied_index);
-                    format!("is at revision {} (term {term}, index {index})", member.revision())
-                },
-            );
+            let name = format!("{} ({})", member.name, member.kind.name());
+            let Some(status) = member.status() else { return name + " has not answered" };
+            let (term, index) = (status.raft_term, status.raft_applied_index);
             let is_wrong = self.is_lost(member) || self.comparison().names(member.id());
             let doubt = if is_wrong { ", and its data counts as wrong" } else { "" };
-            format!("{} ({}) {place}{doubt}", member.name, member.kind.name())
+            format!(
+                "{name} is at revision {} (term {term}, index {index}){doubt}",
+                member.revision()
+            )
         };
         let survivors = self.members.iter().filter(|it| it.is_up() || !self.is_lost(it));
         let advice = if self.has_quorum() {

@@ -17,10 +17,9 @@ pub(super) fn steps(facts: &Facts) -> Vec<Step> {
         Err(step) => return vec![step],
     };
     let etcdctl = |words: &[&str]| facts.etcdctl_at(source.endpoint(), words);
-    let readable =
-        bad.iter().filter(|it| it.digest.is_ok() && facts.is_lost(it) && !it.is_damaged());
-    let mut steps: Vec<_> =
-        [&source].into_iter().chain(readable).map(|it| save(facts, it)).collect();
+    let readable = bad.iter().filter(|it| it.digest.is_ok() && facts.is_lost(it));
+    let mut steps = vec![save(facts, source)];
+    steps.extend(readable.filter(|it| !it.is_damaged()).map(|it| save(facts, it)));
     let hosts = hosts(&bad, &kept);
     // All are stopped first, so that none of them can lead and hand its data to a new member.
     steps.extend(hosts.iter().map(|it| stop(it)));
@@ -76,25 +75,23 @@ fn hosts<'a>(bad: &[&'a MemberFacts], kept: &[&MemberFacts]) -> Vec<&'a MemberFa
     for member in sorted {
         let has_its_place = |it: &&&MemberFacts| {
             let mut urls = member.member.client_ur_ls.iter();
-            it.name == member.name || urls.any(|url| it.member.client_ur_ls.contains(url))
+            it.name == member.name
+                || member.answering_id == Some(it.id())
+                || urls.any(|url| it.member.client_ur_ls.contains(url))
         };
         // A URL that several others advertise belongs to a load balancer.
-        let has_successor = !member.is_up() && kept.iter().filter(has_its_place).count() == 1;
+        let has_successor =
+            member.status().is_none() && kept.iter().filter(has_its_place).count() == 1;
         let is_known = hosts.iter().any(|it| it.shares_host_with(member));
-        hosts.extend(
-            (!member.member.name.is_empty() && !has_successor && !is_known).then_some(member),
-        );
+        let has_run = !member.member.name.is_empty();
+        hosts.extend((has_run && !has_successor && !is_known).then_some(member));
     }
     hosts
 }
 
 fn stop(member: &MemberFacts) -> Step {
-    let text = if member.is_up() {
-        "Stop the member."
-    } else {
-        "Stop the member. If the host is gone, make sure that it stays down, and use a new host \
-         with the same address and configuration in the later steps."
-    };
+    let text = "Stop this member, but not another one that the host may run now. If the host is gone, \
+                make sure that it stays down, and use a new one with its address and configuration.";
     Step::destructive(text, [STOP.to_owned()]).on(member)
 }
 

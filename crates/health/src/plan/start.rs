@@ -49,7 +49,7 @@ fn not_started(facts: &Facts, member: &MemberFacts) -> Step {
     );
     let step = if facts.has_quorum() {
         let remove = facts.etcdctl(&["member", "remove", &member.hex_id()]);
-        Step::new(Action::Run, text + " remove it.", [remove])
+        Step::new(Action::Decide, text + " remove it.", [remove])
     } else {
         let text = text + " declare it lost, if the other voters cannot form a quorum.";
         Step::new(Action::DeclareLost, text, [facts.doctor(&[], Some(member))])

@@ -14,6 +14,7 @@ pub(super) fn quorum(facts: &Facts, check: &mut Check) {
         return;
     }
     let Verdict { voters, quorum, answering, spare, working, unknown, .. } = Verdict::of(facts);
+    let lacks_links = spare == 0 && working > quorum && unknown.is_empty();
     if facts.lacks_quorum() {
         let message = format!(
             "Writes and linearizable reads fail. Voters that answer: {answering} of {voters}; a \
@@ -50,11 +51,7 @@ pub(super) fn quorum(facts: &Facts, check: &mut Check) {
         let message = "The cluster has two voters, so it stops if either fails.".to_owned();
         let step = Step::advice("Add a third voter, or promote a learner that is no shadow.", []);
         check.report("two-voters", Warning, message, Remedy::WhenHealthy(step));
-    } else if spare == 0
-        && working > quorum
-        && unknown.is_empty()
-        && !facts.broken_links().is_empty()
-    {
+    } else if lacks_links && !facts.broken_links().is_empty() {
         let message = "Some voters cannot reach each other, so the loss of a voter may stop the \
                        cluster. Restart no member.";
         check.report("no-redundancy", Critical, message.to_owned(), Remedy::WholePlan);

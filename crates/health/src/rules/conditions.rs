@@ -78,12 +78,8 @@ pub(super) fn errors(facts: &Facts, check: &mut Check) {
                 }
                 Code::Waiting => {
                     let text = format!("Wait for {}, which continues by itself.", member.name);
-                    (
-                        "member-error",
-                        Warning,
-                        "waits",
-                        Remedy::Now(Step::new(Action::Wait, text, [])),
-                    )
+                    let wait = Step::new(Action::Wait, text, []);
+                    ("member-error", Warning, "waits", Remedy::Now(wait))
                 }
                 _ => {
                     let remedy = Remedy::repair(member, "Find the cause in the log.", [read_log()]);

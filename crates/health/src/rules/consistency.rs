@@ -19,10 +19,8 @@ pub(super) fn member_lists(facts: &Facts, check: &mut Check) {
             );
             ("member-list-mismatch", message)
         } else {
-            (
-                "cluster-id-mismatch",
-                format!("{endpoint} belongs to cluster {cluster:x}, not to {own:x}."),
-            )
+            let message = format!("{endpoint} belongs to cluster {cluster:x}, not to {own:x}.");
+            ("cluster-id-mismatch", message)
         };
         let is_at = |it: &&MemberFacts| !it.is_up() && crate::is_same(it.endpoint(), endpoint);
         check.report(id, Critical, message, Remedy::OneCluster).member =
@@ -105,9 +103,8 @@ fn shadow(facts: &Facts, member: &MemberFacts, check: &mut Check) {
         );
         let advice = "Do not migrate yet, and keep the shadow's data directory. Its status names the voters and the revision; either side may be wrong.";
         let status = facts.etcdctl_at(member.endpoint(), &["endpoint", "status"]);
-        check
-            .report("shadow-differs", Warning, message, Remedy::Now(Step::advice(advice, [status])))
-            .about(member);
+        let fix = Remedy::Now(Step::advice(advice, [status]));
+        check.report("shadow-differs", Warning, message, fix).about(member);
     } else if member.metric("retcd_shadow_compared_revisions_total") == Some(0) {
         check.skip_member(member, "the shadow has not applied and compared a revision yet");
     } else if member.metric("retcd_shadow_unwatched_voters") > Some(0) {

@@ -23,12 +23,8 @@ pub(super) fn access(facts: &Facts, check: &mut Check) {
         let status = facts.etcdctl_at(endpoint, &["endpoint", "status"]);
         let fix = Remedy::Now(Step::new(Action::Repair, advice, [status]));
         let message = format!("An endpoint cannot be examined: {cause}.");
-        check.report(
-            "endpoint-unreachable",
-            Severity::critical_if(facts.members.is_empty()),
-            message,
-            fix,
-        );
+        let severity = Severity::critical_if(facts.members.is_empty());
+        check.report("endpoint-unreachable", severity, message, fix);
     }
     if let Some(Missing::Other(reason)) = &facts.missing_list {
         let message = format!("No endpoint returns the member list: {reason}.");
@@ -75,6 +71,8 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
             check.report(id, severity, message, renew(id)).about(member).with_evidence(condition);
         }
     }
+    let is_trusted_peer =
+        |it: &Chain| it.issuer == Issuer::Trusted && matches!(it.source, ChainSource::PeerUrl(_));
     let mut authorities = BTreeSet::new();
     for Chain { source, periods, issuer } in &facts.chains {
         let periods = periods.as_ref().inspect_err(|gap| check.skip(format!("{source}: {gap}")));
@@ -82,10 +80,19 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
         if member.is_some_and(|it| is_settled(it, source, *issuer)) {
             continue;
         }
-        if let Some((member, ca)) =
-            member.zip(periods.last()).filter(|_| *issuer == Issuer::Trusted)
-        {
-            loaded_authority(member, *ca.start(), check);
+        match (member.zip(periods.last()), issuer, source) {
+            (Some((member, ca)), Issuer::Trusted, _) => {
+                loaded_authority(member, *ca.start(), check);
+            }
+            (Some(_), _, ChainSource::PeerUrl(_)) if facts.chains.iter().any(is_trusted_peer) => {
+                let message = format!("Unlike others, the {source} fails against --cacert.");
+                let step = Step::advice("Check that all members trust its CA and its names.", []);
+                check.report("certificate-untrusted", Warning, message, Remedy::Now(step));
+            }
+            (Some((member, _)), _, ChainSource::PeerUrl(_)) if !member.reports_obstacles() => {
+                check.skip("the CA of the peer certificates is not in --cacert");
+            }
+            _ => {}
         }
         for (position, period) in periods.iter().enumerate() {
             let (start, end, is_ca) = (*period.start(), *period.end(), position > 0);
@@ -135,14 +142,10 @@ fn is_settled(member: &MemberFacts, source: &ChainSource, issuer: Issuer) -> boo
 /// etcd reads its CA files only at its start, so it cannot have a CA that was `issued` later.
 fn loaded_authority(member: &MemberFacts, issued: i64, check: &mut Check) {
     let started = member.metric("process_start_time_seconds").filter(|_| !member.is_retcd);
-    let is_known = check
-        .findings
-        .iter()
-        .any(|it| it.id == "ca-not-loaded" && it.member == Some(member.hex_id()));
-    let has_no_ca = member.host_settings().is_some()
-        && ["trusted-ca-file", "peer-trusted-ca-file"]
-            .iter()
-            .all(|it| member.setting(it).is_none());
+    let id = Some(member.hex_id());
+    let is_known = check.findings.iter().any(|it| it.id == "ca-not-loaded" && it.member == id);
+    let ca = member.setting("trusted-ca-file").or_else(|| member.setting("peer-trusted-ca-file"));
+    let has_no_ca = member.host_settings().is_some() && ca.is_none();
     if started.is_some_and(|it| it + START_TOLERANCE_SECONDS < issued) && !is_known && !has_no_ca {
         let message = format!(
             "{} started before its CA certificate was issued, so it still trusts an earlier one, \
@@ -176,9 +179,9 @@ fn peer_ports(facts: &Facts, check: &mut Check) {
 
 fn renew(finding: &str) -> Remedy {
     let advice = "Renew each such certificate, and replace its file: see \"TLS and mTLS\" in the \
-                  manual. Install a renewed CA at all members and clients. Then restart the etcd \
-                  members one at a time, those that fail first, since etcd reads its CA files only \
-                  at its start. For automatic TLS, delete `fixtures` in the data directory instead.";
+                  manual. Install a renewed CA at all members and clients. etcd reads its CA files \
+                  only at its start, so only then restart each etcd member: one that fails at once, \
+                  and one that works only while all others work.";
     let step = Step::advice(advice, []);
     if finding == "certificate-invalid" { Remedy::Now(step) } else { Remedy::WhenHealthy(step) }
 }

@@ -10,8 +10,6 @@ use crate::shell::line;
 
 const HEARTBEAT_DEFAULT_MS: f64 = 100.0;
 const ELECTION_DEFAULT_MS: f64 = 1000.0;
-/// The largest value that members accept.
-const ELECTION_MAX_MS: f64 = 50_000.0;
 /// A few slow syncs, as at a start, do not make a slow disk.
 const SLOW_SYNCS_MIN: f64 = 10.0;
 /// etcd records a moving average, which a peer's slow start raises for about thirty probes.
@@ -54,8 +52,7 @@ pub(super) fn disks(facts: &Facts, check: &mut Check) {
         let severity = Severity::critical_if(
             !member.member.is_learner && election_ms.is_some_and(|limit| sync_ms >= limit),
         );
-        let advice = "Move its data to a faster or dedicated disk. If the disk is shared, raise the I/O priority.";
-        let step = Step::advice(advice, ["ionice -c2 -n0 -p $(pgrep -wx etcd)".to_owned()]);
+        let step = Step::advice("Move its data to a faster or dedicated disk.", []);
         let fix = Remedy::WhenHealthy(step.on(member));
         check.report("slow-disk", severity, message, fix).about(member);
     }
@@ -78,7 +75,7 @@ pub(super) fn links(facts: &Facts, check: &mut Check) {
             });
             match broken.min_by_key(|(from, _)| !from.is_retcd) {
                 Some((from, to)) => link_down(from, to, check),
-                None if facts.request.scope != Scope::Service => link_speed(facts, a, b, check),
+                None if facts.request.scope != Scope::Service => link_speed(a, b, check),
                 None => {}
             }
         }
@@ -97,7 +94,7 @@ fn link_down(from: &MemberFacts, to: &MemberFacts, check: &mut Check) {
     check.report("link-down", Warning, from.cannot_reach(to) + ".", remedy).about(from);
 }
 
-fn link_speed(facts: &Facts, a: &MemberFacts, b: &MemberFacts, check: &mut Check) {
+fn link_speed(a: &MemberFacts, b: &MemberFacts, check: &mut Check) {
     let measure = |from: &MemberFacts, to: &MemberFacts| {
         if let Some(seconds) = from.round_trips.get(&to.id()) {
             return Some(seconds * 1000.0);
@@ -127,17 +124,10 @@ fn link_speed(facts: &Facts, a: &MemberFacts, b: &MemberFacts, check: &mut Check
     let message = format!(
         "Round trips {measured}, over a tenth of the election timeout of {election_ms} ms."
     );
-    // The true value may be twice the bound of its bucket.
-    let wanted_ms =
-        ((2.0 * trip_ms * ROUND_TRIPS_PER_ELECTION / 1000.0).ceil() * 1000.0).min(ELECTION_MAX_MS);
-    let advice = format!(
-        "Repair the network, or set --heartbeat-interval={} --election-timeout={wanted_ms} and \
-         restart the members one at a time, each after this has succeeded.",
-        wanted_ms / ROUND_TRIPS_PER_ELECTION
-    );
+    let advice = "Repair the network, or raise --election-timeout to ten round trips and \
+                  --heartbeat-interval to one, and restart the members one at a time.";
     let severity = Severity::critical_if(trip_ms >= election_ms / 2.0);
-    let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "health", "--cluster"])]);
-    check.report("slow-link", severity, message, Remedy::WhenHealthy(step));
+    check.report("slow-link", severity, message, Remedy::WhenHealthy(Step::advice(advice, [])));
 }
 
 /// Compares the members with each other, so the local clock may be wrong.
@@ -166,9 +156,7 @@ pub(super) fn clocks(facts: &Facts, check: &mut Check) {
                 other.name,
                 gap.floor()
             );
-            let step =
-                Step::advice("Synchronize the clock.", ["timedatectl set-ntp true".to_owned()]);
-            let fix = Remedy::Now(step.on(member));
+            let fix = Remedy::Now(Step::advice("Synchronize the clock.", []).on(member));
             check.report("clock-skew", Warning, message, fix).about(member);
         }
     }

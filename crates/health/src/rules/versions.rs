@@ -36,9 +36,7 @@ pub(super) fn versions(facts: &Facts, check: &mut Check) {
             .map(|(version, names)| format!("{version} ({})", names.join(", ")))
             .collect();
         let message = format!("The members run different versions: {}.", groups.join(", "));
-        let advice = "Finish the upgrade or the migration, one member at a time, each after this \
-                      has succeeded.";
-        let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "health", "--cluster"])]);
+        let step = Step::advice("Finish the upgrade or the migration, one member at a time.", []);
         check.report("mixed-versions", Warning, message, Remedy::WhenHealthy(step));
     } else if let Some(downgrade) = downgrades.find(|it| it.enabled) {
         let message =
@@ -55,30 +53,27 @@ pub(super) fn versions(facts: &Facts, check: &mut Check) {
 
 fn rollback(facts: &Facts, check: &mut Check) {
     for member in &facts.members {
-        if let Some(condition) = member.condition(Code::RollbackClosed) {
+        if let Some(it) = member.condition(Code::RollbackClosed) {
             let message =
                 format!("{} holds the cluster version, but cannot roll back.", member.name);
             let advice = "Remove the obstacle to the rollback. If you no longer need a rollback, \
                           restart the members without --hold-cluster-version.";
-            let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "status", "--cluster"])]);
-            check
-                .report("rollback-closed", Warning, message, Remedy::WhenHealthy(step))
-                .about(member)
-                .with_evidence(condition);
+            let fix = Remedy::WhenHealthy(Step::advice(advice, []));
+            check.report("rollback-closed", Warning, message, fix).about(member).with_evidence(it);
         }
     }
     let Some(version @ (major, minor)) = facts.cluster_version() else { return };
-    let release = |member: &MemberFacts| major_minor(&member.status()?.version);
     let is_downgraded = |member: &MemberFacts| {
         member.status().and_then(|it| it.downgrade_info.as_ref()).is_some_and(|it| it.enabled)
     };
     // Without an older member, the operator is releasing the hold, or it is too late.
-    if !facts.members.iter().any(|it| release(it) == Some(version))
+    if !facts.members.iter().any(|it| it.release() == Some(version))
         || facts.members.iter().any(is_downgraded)
     {
         return;
     }
-    for member in facts.members.iter().filter(|it| !it.is_shadow() && release(it) > Some(version)) {
+    for member in facts.members.iter().filter(|it| !it.is_shadow() && it.release() > Some(version))
+    {
         if member.metric("retcd_cluster_version_held") == Some(0) {
             let message = format!(
                 "{} runs retcd without --hold-cluster-version. Without a hold, the rollback to etcd \
@@ -87,10 +82,8 @@ fn rollback(facts: &Facts, check: &mut Check) {
             );
             let advice = "Before you migrate another member, restart the retcd members with \
                           --hold-cluster-version, one at a time. Then check the hold.";
-            let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "status", "--cluster"])]);
-            check
-                .report("version-not-held", Warning, message, Remedy::WhenHealthy(step))
-                .about(member);
+            let fix = Remedy::WhenHealthy(Step::advice(advice, []));
+            check.report("version-not-held", Warning, message, fix).about(member);
         }
     }
 }
@@ -115,11 +108,7 @@ fn cluster_version(facts: &Facts, release: &str, check: &mut Check) {
         );
         let advice =
             "The leader must reach every peer URL to raise it. On the leader's host, read the log.";
-        check.report(
-            "cluster-version-behind",
-            Warning,
-            message,
-            Remedy::Now(Step::advice(advice, [read_log()])),
-        );
+        let fix = Remedy::Now(Step::advice(advice, [read_log()]));
+        check.report("cluster-version-behind", Warning, message, fix);
     }
 }

@@ -84,7 +84,7 @@ fn the_host_of_a_lost_member_is_left_alone_if_it_runs_another_member() {
     let mut world = World::new("rrrr").with(3, Down);
     world.request.lost = vec![3];
     let mut facts = world.facts(&[]);
-    facts.members[2].member.client_ur_ls = facts.members[3].member.client_ur_ls.clone();
+    facts.members[2].answering_id = Some(4);
     let script = script(&examine(&facts));
     assert!(script.contains("member remove 3") && !script.contains("systemctl"), "{script}");
 }

@@ -143,6 +143,10 @@ impl Run {
                     incident.lost.extend(id);
                 }
             }
+            // The operator has no use for a member that was never started.
+            Action::Decide if step.commands.iter().any(|line| removed_member(line).is_some()) => {
+                return self.run_commands(incident, step, host, shells).await;
+            }
             Action::Decide => self.decide(incident),
             Action::Configure => {
                 let host = &mut self.hosts[subject()?];
