@@ -81,6 +81,8 @@ impl Expiry {
         for (file, certificate) in files.at(now) {
             let (flag, noun, advice) = match file {
                 CertificateFile::Own => ("cert-file", "certificate", "replace the file"),
+                // Unlike etcd's, the gateway does not dial the client port.
+                CertificateFile::Client if kind == UrlKind::Client => continue,
                 CertificateFile::Client => ("client-cert-file", "certificate", "replace the file"),
                 CertificateFile::Authorities => {
                     ("trusted-ca-file", "CA", "install its successor at all members and clients")

@@ -98,14 +98,17 @@ impl QuotaCheck {
         problems
     }
 
-    /// Whether member `id` may run etcd, and reach its quota while it replays `log_bytes` of entries.
-    /// They may hold versions that are compacted by now.
-    pub(crate) async fn may_exceed(&self, id: u64, log_bytes: u64) -> bool {
+    /// Whether member `id` may run etcd, and reach its quota while it replays the log. After a
+    /// compaction, its file and the log may hold any amount of data that this member no longer has.
+    pub(crate) async fn may_exceed(&self, id: u64) -> bool {
         let Some(member) = self.reader.member(id).filter(|_| !self.reader.is_retcd(id)) else {
             return false;
         };
         let quota = self.quota_of(&member).await;
-        quota.is_some_and(|quota| !self.fits(database_bytes_max(&self.reader) + log_bytes, quota))
+        let is_compacted = self.reader.compacted_revision() > 0;
+        quota.is_some_and(|quota| {
+            is_compacted || !self.fits(database_bytes_max(&self.reader), quota)
+        })
     }
 
     async fn open_for(&self, member: &Member, message: Message) -> io::Result<OutgoingSnapshot> {

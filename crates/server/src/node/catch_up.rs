@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use retcd_consensus::EvictedEntries;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
-use retcd_storage::wal::{self, ExcerptReader};
+use retcd_storage::wal::ExcerptReader;
 
 use super::Node;
 
@@ -16,12 +16,11 @@ const EXCERPT_BYTES: usize = 256 << 10;
 /// How often a follower that is catching up is checked for free slots. This polls only local state.
 const BUSY_POLL: Duration = Duration::from_millis(5);
 
-/// `may_exceed_quota` gets a member's ID and a bound of the bytes that it lacks. If it holds, the
-/// member gets a snapshot instead, whose size is checked.
+/// A member for which `may_exceed_quota` holds gets a snapshot instead, whose size is checked.
 pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
     node: &Node,
     keys: &Keys,
-    may_exceed_quota: impl Fn(u64, u64) -> F,
+    may_exceed_quota: impl Fn(u64) -> F,
 ) {
     // When each member last got entries. Its quota is checked once per catch-up.
     let mut checked: BTreeMap<u64, Instant> = BTreeMap::new();
@@ -38,9 +37,7 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
             tokio::time::sleep(if readers.is_empty() { idle_poll } else { BUSY_POLL }).await;
         }
         for wanted @ EvictedEntries { member, first, last, term, .. } in all {
-            if !checked.contains_key(&member)
-                && may_exceed_quota(member, bytes_from(node, first).await).await
-            {
+            if !checked.contains_key(&member) && may_exceed_quota(member).await {
                 node.replica.raft().compact_log(first);
                 continue;
             }
@@ -66,14 +63,4 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
             node.replica.raft().compact_log(first);
         }
     }
-}
-
-/// The size of the segments with the entries from `first` on. 0 if they cannot be read anyway.
-async fn bytes_from(node: &Node, first: u64) -> u64 {
-    let dir = node.local.profile().layout.wal_dir();
-    let measure = move || {
-        let segments = wal::segments_from_index(&RealFs, &dir, first).unwrap_or_default();
-        segments.iter().flat_map(|it| it.path(&dir).metadata()).map(|file| file.len()).sum()
-    };
-    tokio::task::spawn_blocking(measure).await.unwrap_or(0)
 }
