@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use retcd_api::raftpb::Entry;
 use retcd_api::walpb;
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
-use retcd_storage::data_dir::{Layout, is_bbolt};
+use retcd_storage::data_dir::{Layout, check_removable, is_bbolt};
 
 use crate::check::Found;
 use crate::{BboltFile, Error, SnapshotAndLog, Version, convert};
@@ -64,6 +64,7 @@ pub(crate) fn adopt_in_steps(
         return Ok(None);
     }
     tracing::info!(path = %path.display(), "converting the etcd database; the original file is kept");
+    check_removable(&with_suffix(&path, "-lock"))?;
     let new = with_suffix(&path, ".tmp.convert");
     let mut loader = Loader::create(&new, options)?;
     reached(Step::Started)?;

@@ -106,11 +106,16 @@ pub(crate) fn check_access(config: &Config, is_copy: bool, report: &mut Report) 
         let dir = existing_ancestor(dir);
         dir.read_dir().map(drop).map_err(|error| format!("cannot open {}: {error}", dir.display()))
     };
+    let mut replaced =
+        ["db", "db-lock", "db.tmp.convert"].map(|it| layout.snap_dir().join(it)).to_vec();
+    replaced.push(layout.wal_dir().join("0.tmp"));
     let access = paths
         .iter()
         .try_for_each(writable)
         .and_then(|()| [layout.data_dir(), &layout.member_dir()].into_iter().try_for_each(readable))
-        .and_then(|()| check_removable(&layout.backend_path()).map_err(|it| it.to_string()));
+        .and_then(|()| {
+            replaced.iter().try_for_each(|it| check_removable(it)).map_err(|it| it.to_string())
+        });
     match access {
         Ok(()) => {}
         Err(_) if is_copy => report.warn(

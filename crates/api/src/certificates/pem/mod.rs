@@ -95,10 +95,13 @@ pub fn is_truncated(text: &[u8]) -> bool {
     text.rsplit_once(BEGIN).is_some_and(|(_, last)| !last.contains("-----END "))
 }
 
-/// The certificates of a file. As in etcd's CA files, they may have any label.
+/// The certificates of a file. As in etcd's CA files, they may have any label. Go finds a leaf
+/// only under the usual one, so those come first.
 pub fn certificates(text: &[u8]) -> Vec<CertificateDer<'static>> {
     let is_wanted = |it: &Block| it.label == "CERTIFICATE" || Certificate::read(&it.der).is_some();
-    blocks(text).into_iter().filter(is_wanted).map(|block| block.der.into()).collect()
+    let mut blocks = blocks(text);
+    blocks.sort_by_key(|it| it.label != "CERTIFICATE");
+    blocks.into_iter().filter(is_wanted).map(|block| block.der.into()).collect()
 }
 
 /// The first private key whose label ends in `PRIVATE KEY`, as for Go's `tls.X509KeyPair`.
@@ -134,7 +137,7 @@ fn has_many_primes(der: &[u8], is_wrapped: bool) -> Option<bool> {
 impl Block {
     /// The content as a private key, whatever the label.
     pub fn private_key(&self) -> Option<PrivateKeyDer<'static>> {
-        let content = Elements(&self.der).expect_tag(SEQUENCE).filter(|_| !self.is_encrypted)?;
+        let content = Elements(&self.der).expect_tag(SEQUENCE)?;
         let mut fields = Elements(content);
         // The version. A public key of PKCS #1 has its modulus here.
         fields.expect_tag(INTEGER).filter(|version| version.len() == 1)?;

@@ -24,7 +24,7 @@ fn a_key_loads_under_any_label() {
         (include_str!("../test_files/rsa1024.pem"), include_str!("../test_files/rsa1024.key"));
     for (certificate, key) in [(CERTIFICATE, KEY), small] {
         for der in encodings(key) {
-            for kind in ["", "RSA ", "EC ", "ECDSA "] {
+            for kind in ["", "ENCRYPTED ", "RSA ", "EC ", "ECDSA "] {
                 let text = block(&format!("{kind}PRIVATE KEY"), "", &der);
                 let key = private_key(text.as_bytes()).unwrap();
                 certified_key(certificates(certificate.as_bytes()), key, &provider()).unwrap();
