@@ -107,8 +107,8 @@ pub struct MemberFacts {
     pub seen: Observation,
     /// Whether it has answered at an advertised client URL; `None` if none was tried.
     pub client_url: Option<Result<(), String>>,
-    /// The ID of the member that has answered there.
-    pub answering_id: Option<u64>,
+    /// The member that has answered at each of those URLs.
+    pub answering_ids: BTreeMap<String, u64>,
     /// The leader's view of this voter. An etcd leader reports none.
     pub by_leader: Option<VoterState>,
     /// Why its calls to other members have failed during the survey.

@@ -204,6 +204,9 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
         reports().next().is_none() || reports().any(|it| it.connected_peers.contains(&member.id));
     let is_up =
         direct.is_some() || state.is_some() || has_stream && states.iter().any(|it| is_reached(it));
+    let answer_at = |url: &String| {
+        Some((url.clone(), all.iter().find(|it| is_same(url, &it.seen.endpoint))?.member_id?))
+    };
     let header = seen.status.as_ref().ok().and_then(|it| it.header);
     let release = seen.metrics.as_ref().ok().and_then(Metrics::release);
     let trips = state.iter().flat_map(|state| &state.round_trips);
@@ -218,7 +221,7 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
         has_open_peer_port: report.map(|it| it.has_open_peer_port),
         conditions,
         client_url,
-        answering_id: all.iter().find(|it| it.is_at(member)).and_then(|it| it.member_id),
+        answering_ids: member.client_ur_ls.iter().filter_map(answer_at).collect(),
         by_leader: None,
         reached_peers: reached_peers(direct, state.copied(), &seen),
         peer_errors: failed.filter_map(|it| Some((id_of(it)?, it.error.clone()))).collect(),

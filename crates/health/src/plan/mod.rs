@@ -84,7 +84,7 @@ pub(crate) fn make(facts: &Facts, verdict: &Verdict, checks: &mut [Check]) -> Ve
         verdict.level == Level::Healthy && findings.iter().all(|it| it.allows_restart());
     let needs_hashes =
         findings.iter().any(|it| matches!(it.remedy, Remedy::Data | Remedy::Space { .. }));
-    for finding in findings {
+    for finding in &mut findings {
         let of = |id: &u64, steps: fn(&Facts, &MemberFacts) -> Vec<Step>| {
             facts.member(*id).map_or_else(Vec::new, |it| steps(facts, it))
         };
@@ -107,7 +107,6 @@ pub(crate) fn make(facts: &Facts, verdict: &Verdict, checks: &mut [Check]) -> Ve
             known.map_or(plan.len(), |at| at + 1)
         });
         finding.steps = numbers.collect();
-        finding.fix = fix(&steps);
     }
     let is_any_unheard = facts.list.is_none()
         || !facts.silent_endpoints.is_empty()
@@ -116,6 +115,9 @@ pub(crate) fn make(facts: &Facts, verdict: &Verdict, checks: &mut [Check]) -> Ve
         step.text += " Before any repair or start, remove --force-new-cluster from all hosts' \
                       settings. Do not reconnect a member that has run with it alone: it would stop \
                       the others.";
+    }
+    for finding in findings {
+        finding.fix = fix(&finding.steps.iter().map(|it| plan[it - 1].clone()).collect::<Vec<_>>());
     }
     let has_no_hashes = facts.request.scope == Scope::Members && !needs_hashes;
     let flags: &[&str] = if has_no_hashes { &["--no-hashes"] } else { &[] };

@@ -28,7 +28,14 @@ pub(super) fn steps(facts: &Facts) -> Vec<Step> {
     for member in &bad {
         let remove = etcdctl(&["member", "remove", &member.hex_id()]);
         let commands = [SETTLE.to_owned(), until(&etcdctl(&["member", "list"])), remove];
-        steps.push(Step::destructive(format!("Remove {}.", member.name), commands).about(member));
+        let note = successor(member, &kept).map(|it| {
+            format!(
+                " {} has its name or address, so no host is changed and no member added.",
+                it.name
+            )
+        });
+        let text = format!("Remove {}.{}", member.name, note.unwrap_or_default());
+        steps.push(Step::destructive(text, commands).about(member));
     }
     let mut listed = kept.clone();
     for member in hosts {
@@ -73,20 +80,30 @@ fn hosts<'a>(bad: &[&'a MemberFacts], kept: &[&MemberFacts]) -> Vec<&'a MemberFa
     sorted.sort_by_key(|it| it.kind);
     let mut hosts: Vec<&MemberFacts> = Vec::new();
     for member in sorted {
-        let has_its_place = |it: &&&MemberFacts| {
-            let mut urls = member.member.client_ur_ls.iter();
-            it.name == member.name
-                || member.answering_id == Some(it.id())
-                || urls.any(|url| it.member.client_ur_ls.contains(url))
-        };
-        // A URL that several others advertise belongs to a load balancer.
-        let has_successor =
-            member.status().is_none() && kept.iter().filter(has_its_place).count() == 1;
         let is_known = hosts.iter().any(|it| it.shares_host_with(member));
-        let has_run = !member.member.name.is_empty();
-        hosts.extend((has_run && !has_successor && !is_known).then_some(member));
+        let is_vacant = !member.member.name.is_empty() && successor(member, kept).is_none();
+        hosts.extend((is_vacant && !is_known).then_some(member));
     }
     hosts
+}
+
+/// The member that may run on the host of a silent one. A name or URL that several members have, as
+/// with a load balancer, is no sign of that.
+fn successor<'a>(member: &MemberFacts, kept: &[&'a MemberFacts]) -> Option<&'a MemberFacts> {
+    let only = |is_match: &dyn Fn(&MemberFacts) -> bool| {
+        let mut matches = kept.iter().copied().filter(|it| is_match(it));
+        matches.next().filter(|_| matches.next().is_none())
+    };
+    let by_url = |url: &String| {
+        let advertises = |it: &MemberFacts| it.member.client_ur_ls.contains(url);
+        let is_shared = kept.iter().any(|it| advertises(it));
+        let answers = |it: &MemberFacts| member.answering_ids.get(url) == Some(&it.id());
+        only(if is_shared { &advertises } else { &answers })
+    };
+    let found = only(&|it| it.name == member.name);
+    found
+        .or_else(|| member.member.client_ur_ls.iter().find_map(by_url))
+        .filter(|_| member.status().is_none())
 }
 
 fn stop(member: &MemberFacts) -> Step {

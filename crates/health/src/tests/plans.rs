@@ -84,7 +84,8 @@ fn the_host_of_a_lost_member_is_left_alone_if_it_runs_another_member() {
     let mut world = World::new("rrrr").with(3, Down);
     world.request.lost = vec![3];
     let mut facts = world.facts(&[]);
-    facts.members[2].answering_id = Some(4);
+    facts.members.iter_mut().for_each(|it| it.member.client_ur_ls.insert(0, "balancer".into()));
+    facts.members[2].answering_ids = [("balancer".into(), 1), ("http://m3:2379".into(), 4)].into();
     let script = script(&examine(&facts));
     assert!(script.contains("member remove 3") && !script.contains("systemctl"), "{script}");
 }
