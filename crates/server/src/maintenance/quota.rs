@@ -98,16 +98,15 @@ impl QuotaCheck {
         problems
     }
 
-    /// Whether member `id` may run etcd, and reach its quota while it replays the log. After a
-    /// compaction, its file and the log may hold any amount of data that this member no longer has.
-    pub(crate) async fn may_exceed(&self, id: u64) -> bool {
+    /// Whether member `id` may run etcd, and reach its quota while it replays the log. If it lacks
+    /// a compaction, its file and the log may hold any amount of data that this member has dropped.
+    pub(crate) async fn may_exceed(&self, id: u64, lacks_compaction: bool) -> bool {
         let Some(member) = self.reader.member(id).filter(|_| !self.reader.is_retcd(id)) else {
             return false;
         };
         let quota = self.quota_of(&member).await;
-        let is_compacted = self.reader.compacted_revision() > 0;
         quota.is_some_and(|quota| {
-            is_compacted || !self.fits(database_bytes_max(&self.reader), quota)
+            lacks_compaction || !self.fits(database_bytes_max(&self.reader), quota)
         })
     }
 

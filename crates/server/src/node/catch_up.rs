@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use retcd_consensus::EvictedEntries;
+use retcd_state_machine::Reader;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal::ExcerptReader;
@@ -17,10 +18,12 @@ const EXCERPT_BYTES: usize = 256 << 10;
 const BUSY_POLL: Duration = Duration::from_millis(5);
 
 /// A member for which `may_exceed_quota` holds gets a snapshot instead, whose size is checked.
+/// The function is also told whether the entries that the member lacks may include a compaction.
 pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
     node: &Node,
+    reader: &Reader,
     keys: &Keys,
-    may_exceed_quota: impl Fn(u64) -> F,
+    may_exceed_quota: impl Fn(u64, bool) -> F,
 ) {
     // When each member last got entries. Its quota is checked once per catch-up.
     let mut checked: BTreeMap<u64, Instant> = BTreeMap::new();
@@ -28,7 +31,12 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
     let new_reader =
         || ExcerptReader::new(node.local.profile().layout.wal_dir(), keys.clone(), EXCERPT_BYTES);
     let mut readers: BTreeMap<u64, (ExcerptReader, Instant)> = BTreeMap::new();
+    // The compacted revision, and an index at or after the entry that has set it.
+    let (mut compacted, mut compaction_index) = (0, 0);
     loop {
+        if reader.compacted_revision() > compacted {
+            (compacted, compaction_index) = (reader.compacted_revision(), reader.applied_index());
+        }
         // An open reader would keep purged segments on the disk.
         readers.retain(|_, (_, used)| used.elapsed() < node.local.election_timeout());
         checked.retain(|_, at| at.elapsed() < node.local.request_timeout());
@@ -37,7 +45,9 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
             tokio::time::sleep(if readers.is_empty() { idle_poll } else { BUSY_POLL }).await;
         }
         for wanted @ EvictedEntries { member, first, last, term, .. } in all {
-            if !checked.contains_key(&member) && may_exceed_quota(member).await {
+            if !checked.contains_key(&member)
+                && may_exceed_quota(member, first <= compaction_index).await
+            {
                 node.replica.raft().compact_log(first);
                 continue;
             }

@@ -27,8 +27,9 @@ const TASKS: &[Task] = &[
     task(All, |s| ticks::advance(&s.node, &s.config).boxed()),
     task(All, |s| history_mark::write(&s.node, &s.reader).boxed()),
     task(WithKeys, |s| {
-        let may_exceed_quota = |member| s.health.quota.may_exceed(member);
-        catch_up::send_evicted_entries(&s.node, &s.encryption.keys, may_exceed_quota).boxed()
+        let may_exceed_quota = |member, compacts| s.health.quota.may_exceed(member, compacts);
+        catch_up::send_evicted_entries(&s.node, &s.reader, &s.encryption.keys, may_exceed_quota)
+            .boxed()
     }),
     task(Arbiter, |s| arbiter::report_log_start(&s.node).boxed()),
     task(Arbiter, |s| arbiter::send_missing_entries(&s.node, &s.encryption.keys).boxed()),
