@@ -199,7 +199,7 @@ fn replace(layout: &Layout, checkpoint: Checkpoint<'_>) -> Result<(), Error> {
 /// The staged log is removed only together with a staged database, which shows whose it is.
 fn remove_staging(layout: &Layout) -> Result<(), Error> {
     let dirs = [layout.wal_dir().join(STAGING), layout.snap_dir().join(STAGING)];
-    for dir in dirs.iter().filter(|dir| dirs[1].exists() && dir.exists()) {
+    for dir in dirs.iter().filter(|dir| dirs[1].is_dir() && dir.is_dir()) {
         // An empty directory may still belong to root, and cannot be listed then.
         if std::fs::remove_dir(dir).is_ok() {
             continue;

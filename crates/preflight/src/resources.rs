@@ -106,9 +106,9 @@ pub(crate) fn check_access(config: &Config, is_copy: bool, report: &mut Report) 
         let dir = existing_ancestor(dir);
         dir.read_dir().map(drop).map_err(|error| format!("cannot open {}: {error}", dir.display()))
     };
-    let mut replaced =
-        ["db", "db-lock", "db.tmp.convert"].map(|it| layout.snap_dir().join(it)).to_vec();
-    replaced.push(layout.wal_dir().join("0.tmp"));
+    let databases = ["db", "db-lock", "db.tmp.convert", "db.tmp.convert-lock"];
+    let mut replaced = databases.map(|it| layout.snap_dir().join(it)).to_vec();
+    replaced.extend(["0.tmp", "1.tmp"].map(|it| layout.wal_dir().join(it)));
     let access = paths
         .iter()
         .try_for_each(writable)
