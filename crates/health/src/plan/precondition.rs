@@ -9,6 +9,8 @@ use crate::condition::Code;
 use crate::facts::{Facts, Kind, MemberFacts, configuration, names};
 use crate::state::State;
 
+const RECEIVED_DATABASES: &str = "etcd_network_snapshot_receive_success";
+
 impl Facts {
     /// The members whose data is lost, damaged or outvoted, and those that stay.
     pub(super) fn bad_and_kept(&self) -> (Vec<&MemberFacts>, Vec<&MemberFacts>) {
@@ -55,13 +57,29 @@ impl Facts {
         if digests.clone().any(|pair| pair.iter().any(|it| it.is_err())) {
             return Err(wait(format!("`doctor` must compare the hashes of {}.", names(copies))));
         }
-        if !digests.all(|pair| matches!(pair, [Ok(a), Ok(b)] if a.matches(b) == Ok(true))) {
-            let text = "No majority shows which data is right. Stop the applications' writes, save \
-                        a snapshot of each member, and compare their keys. Then see \"Disaster \
-                        recovery\" in the manual.";
+        let do_agree = digests.all(|it| matches!(it, [Ok(a), Ok(b)] if a.matches(b) == Ok(true)));
+        if !do_agree || self.full_voters().any(|it| self.is_outvoted_by_copies(it, &copies)) {
+            let text = "No majority of independent copies shows which data is right. Stop the \
+                        applications' writes, save a snapshot of each member, and compare their \
+                        keys. Then see \"Disaster recovery\" in the manual.";
             return Err(Step::new(Action::Decide, text, []));
         }
         Ok(source)
+    }
+
+    /// A corrupt leader gains a vote with each database that it sends. So a voter does not count
+    /// against `outlier` if it has received more of them from a member that stays.
+    fn is_outvoted_by_copies(&self, outlier: &MemberFacts, kept: &[&MemberFacts]) -> bool {
+        let received = |to: &MemberFacts, from: &MemberFacts| -> f64 {
+            let all = to.seen.metrics.iter().flat_map(|it| it.named(RECEIVED_DATABASES));
+            all.filter(|it| it.label("From") == Some(&from.hex_id())).map(|it| it.value).sum()
+        };
+        let is_own =
+            |it: &MemberFacts| kept.iter().all(|by| received(it, by) <= received(outlier, by));
+        let votes =
+            kept.iter().filter(|it| it.is_voter() && it.seen.metrics.is_ok() && is_own(it)).count();
+        let is_accused = self.comparison().names(outlier.id()) && !outlier.is_damaged();
+        is_accused && votes <= self.full_voters().count() / 2
     }
 
     /// Why the cluster cannot rely on a member, as the rest of a sentence.

@@ -31,6 +31,11 @@ fn the_hashes_and_not_the_alarm_decide_which_member_is_replaced() {
         ["save snapshot-m3", "stop", "member remove 1", "member add", "mv", "start", "disarm"];
     assert_order(&world, &order);
     assert_eq!(script(&world.report()).matches("member remove").count(), 1);
+    let mut facts = world.facts(&[]);
+    let copied =
+        crate::metrics::Metrics::parse("etcd_network_snapshot_receive_success{From=\"2\"} 1");
+    facts.members[2].seen.metrics.as_mut().unwrap().samples.extend(copied.samples);
+    assert!(examine(&facts).plan[0].text.starts_with("No majority of independent"));
     assert_eq!(risk(&world.clone().with(3, Down)), Some(Risk::None));
     assert_eq!(risk(&world.clone().with(3, Corrupt(2))), Some(Risk::None));
     world.request.scope = Scope::Members;

@@ -26,6 +26,10 @@ impl Run {
     ) -> Outcome {
         let changed = incident.slots.iter().filter(|(_, slot)| self.has_changed_value(**slot));
         incident.spoiled.extend(changed.map(|(id, _)| *id));
+        // A leader's snapshot may have spread the value.
+        let voters = self.slots(|host| host.kind == Kind::Voter);
+        let changed = voters.iter().filter(|slot| self.has_changed_value(**slot)).count();
+        incident.needs_recovery |= 2 * changed > voters.len();
         if let Some(step) = plan.iter().find(|step| step.risk != Risk::None) {
             self.check_all_were_heard(incident, step);
         }
