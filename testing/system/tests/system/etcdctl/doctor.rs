@@ -520,18 +520,23 @@ fn expiring_and_expired_certificates_are_found() {
     let sign = |name, end: SystemTime| {
         current.sign_with(name, &["127.0.0.1"], &|it| it.not_after = end.into());
     };
-    for name in ["server", "peer", "client"] {
-        sign(name, now + 5 * DAY);
+    for server in servers() {
+        for name in ["server", "peer", "client"] {
+            sign(name, now + 5 * DAY);
+        }
+        let _ = std::fs::remove_dir_all(dir.join("SECRET-0"));
+        let members = start_with_tls(std::slice::from_ref(&server), dir);
+        let tool = etcdctl_with_tls(&members[0].1[0], dir, "client");
+        // A retcd member reports its two certificates and two CA files itself.
+        let expected = if server == server_binary() { [4, 0, 0, 1, 1] } else { [0, 1, 1, 1, 1] };
+        Report::until(&tool, "", |report| {
+            let count = |subject| {
+                report.all("findings", "message").filter(|it| it.starts_with(subject)).count()
+            };
+            let subjects = ["A certificate", "The server", "The peer", "The client", "A CA"];
+            report.has_exactly("certificate-expiring") && subjects.map(count) == expected
+        });
+        sign("server", now - DAY);
+        finds(&tool, "", "certificate-expiring certificate-invalid endpoint-unreachable");
     }
-    let members = start_with_tls(&[server_binary()], dir);
-    let tool = etcdctl_with_tls(&members[0].1[0], dir, "client");
-    Report::until(&tool, "", |report| {
-        let count = |subject| {
-            report.all("findings", "message").filter(|it| it.starts_with(subject)).count()
-        };
-        report.has_exactly("certificate-expiring")
-            && ["The server", "The peer", "The client", "A CA"].map(count) == [1; 4]
-    });
-    sign("server", now - DAY);
-    finds(&tool, "", "certificate-expiring certificate-invalid endpoint-unreachable");
 }
