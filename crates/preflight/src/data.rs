@@ -24,7 +24,7 @@ use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_state_machine::{Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Options};
-use retcd_storage::data_dir::{DataDir, Layout, is_bbolt, is_lmdb};
+use retcd_storage::data_dir::{self, DataDir, Layout, is_bbolt, is_lmdb};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{DryRunFs, RealFs};
 use retcd_storage::new_data_dir::NewDataDir;
@@ -293,10 +293,12 @@ fn check_converted(layout: &Layout, keys: &Keys, report: &mut Report) -> Option<
     if report.errors.len() > errors {
         return None;
     }
-    let Ok(lock) = DataDir::open_existing(layout.clone()) else {
+    let lock = DataDir::open_existing(layout.clone());
+    if matches!(lock, Err(data_dir::Error::Locked { .. })) {
         report.warn(Topic::Data, "the data directory is in use, so the start was not tried");
         return None;
-    };
+    }
+    let lock = report.require(Topic::Disk, lock)?;
     Some((report.require(Topic::Data, sample_of_converted(layout, keys))?, lock))
 }
 

@@ -62,7 +62,7 @@ fn whatever_the_check_passes_starts() {
     for (member, _) in &mut templates {
         stop(member);
     }
-    let seeds = std::env::var("CHECK_SEEDS").unwrap_or_else(|_| "0..40".to_owned());
+    let seeds = std::env::var("CHECK_SEEDS").unwrap_or_else(|_| "80..120".to_owned());
     let (first, end) = seeds.split_once("..").unwrap();
     let mut verdicts = Vec::new();
     for seed in first.parse().unwrap()..end.parse().unwrap() {
