@@ -2,7 +2,7 @@
 
 use super::host::START;
 use super::{Action, Step};
-use crate::facts::{Facts, Liveness, MemberFacts};
+use crate::facts::{Facts, Kind, Liveness, MemberFacts};
 use crate::shell::read_log;
 
 pub(super) fn steps(facts: &Facts, member: &MemberFacts) -> Vec<Step> {
@@ -22,7 +22,8 @@ pub(super) fn steps(facts: &Facts, member: &MemberFacts) -> Vec<Step> {
     let start = "Set ETCD_DATA_DIR to its --data-dir, and ETCD_WAL_DIR to its --wal-dir if it has \
                  one. This starts the member only if it has data: without data it could bootstrap \
                  a second cluster.";
-    let wal = r#""${ETCD_WAL_DIR:-${ETCD_DATA_DIR:?}/member/wal}""#;
+    let dir = if member.kind == Kind::Arbiter { "arbiter" } else { "member" };
+    let wal = format!(r#""${{ETCD_WAL_DIR:-${{ETCD_DATA_DIR:?}}/{dir}/wal}}""#);
     let mut steps = vec![
         Step::new(Action::Repair, check, [read_log()]).on(member),
         Step::new(Action::Start, start, [format!("ls {wal}/*.wal && {START}")]).on(member),
