@@ -225,7 +225,7 @@ impl Host {
     }
 
     pub(super) fn has_data(&self) -> bool {
-        self.data_dir().join("member").exists()
+        ["member", "arbiter"].iter().any(|name| self.data_dir().join(name).exists())
     }
 
     pub(super) fn key_file(&self) -> PathBuf {
