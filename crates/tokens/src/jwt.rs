@@ -376,9 +376,10 @@ impl Family {
 }
 
 fn rsa_key(key: PrivateKeyDer<'static>, scheme: SignatureScheme) -> Result<PrivateKey, String> {
-    let key = provider().key_provider.load_private_key(key).map_err(|error| {
-        format!("{}; an RSA key needs 1024 to 8192 bits and two primes", load_error(&error))
-    })?;
+    let key = provider()
+        .key_provider
+        .load_private_key(key)
+        .map_err(|error| format!("{}; an RSA key needs at least 1024 bits", load_error(&error)))?;
     let public = key.public_key().and_then(|info| der::public_key(&info).map(<[u8]>::to_vec));
     let pair = key.choose_scheme(&[scheme]).zip(public);
     let (signer, public) = pair.ok_or("its type or size does not fit the sign method")?;

@@ -1,4 +1,4 @@
-//! The cryptography of all our TLS: that of aws-lc, and besides RSA keys below 2048 bits and key exchange over P-521.
+//! The cryptography of TLS: that of aws-lc-rs, plus more RSA keys and key exchange over P-521.
 
 use std::sync::{Arc, LazyLock};
 
@@ -12,7 +12,7 @@ use tokio_rustls::rustls::pki_types::{
 use tokio_rustls::rustls::sign::SigningKey;
 
 use crate::certificates::p521::P521;
-use crate::certificates::small_rsa::{self, PrivateKey, Scheme};
+use crate::certificates::rsa_fallback::{self, PrivateKey, Scheme};
 
 /// What rustls is to encrypt, sign and verify with.
 pub fn provider() -> CryptoProvider {
@@ -66,7 +66,7 @@ impl SignatureVerificationAlgorithm for AnyRsa {
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
         self.large.verify_signature(public_key, message, signature).or_else(|invalid| {
-            let is_valid = small_rsa::verify(self.scheme, public_key, message, signature);
+            let is_valid = rsa_fallback::verify(self.scheme, public_key, message, signature);
             if is_valid { Ok(()) } else { Err(invalid) }
         })
     }
@@ -77,9 +77,7 @@ struct Keys;
 
 impl KeyProvider for Keys {
     fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
-        match PrivateKey::read(&key) {
-            Some(small) => Ok(Arc::new(small)),
-            None => aws_lc_rs::default_provider().key_provider.load_private_key(key),
-        }
+        let loaded = aws_lc_rs::default_provider().key_provider.load_private_key(key.clone_key());
+        loaded.or_else(|error| Ok(Arc::new(PrivateKey::read(&key).ok_or(error)?)))
     }
 }

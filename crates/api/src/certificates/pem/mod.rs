@@ -41,8 +41,6 @@ pub enum KeyError {
     Encrypted,
     /// The content is not PKCS #1, PKCS #8 or SEC 1.
     Encoding,
-    /// An RSA key has more than two primes.
-    ManyPrimes,
 }
 
 impl std::fmt::Display for KeyError {
@@ -54,7 +52,6 @@ impl std::fmt::Display for KeyError {
             }
             KeyError::Encrypted => "it is encrypted; remove the passphrase with `openssl pkey`",
             KeyError::Encoding => "it is not encoded as PKCS #1, PKCS #8 or SEC 1",
-            KeyError::ManyPrimes => "RSA keys with more than two primes are not supported",
         })
     }
 }
@@ -111,27 +108,12 @@ pub fn certificates(text: &[u8]) -> Vec<CertificateDer<'static>> {
 pub fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, KeyError> {
     let blocks = blocks(text);
     let keys = || blocks.iter().filter(|block| block.label.ends_with("PRIVATE KEY"));
-    let key = keys().find_map(Block::private_key).ok_or_else(|| match keys().next() {
+    keys().find_map(Block::private_key).ok_or_else(|| match keys().next() {
         Some(block) if block.is_encrypted => KeyError::Encrypted,
         Some(_) => KeyError::Encoding,
         None if blocks.is_empty() => KeyError::NoBlock,
         None => KeyError::NoKey,
-    })?;
-    if has_many_primes(key.secret_der(), false) == Some(true) {
-        Err(KeyError::ManyPrimes)
-    } else {
-        Ok(key)
-    }
-}
-
-/// PKCS #1 has version 1 for such a key, and PKCS #8 wraps it.
-fn has_many_primes(der: &[u8], is_wrapped: bool) -> Option<bool> {
-    let mut fields = Elements(Elements(der).expect_tag(SEQUENCE)?);
-    let version = fields.expect_tag(INTEGER)?;
-    match fields.next()?.0 {
-        SEQUENCE if !is_wrapped => has_many_primes(fields.expect_tag(OCTET_STRING)?, true),
-        tag => Some(tag == INTEGER && version == [1]),
-    }
+    })
 }
 
 impl Block {
@@ -143,10 +125,15 @@ impl Block {
         fields.expect_tag(INTEGER).filter(|version| version.len() == 1)?;
         // Go ignores bytes after the key.
         let der = element(SEQUENCE, content);
-        match fields.next()?.0 {
-            INTEGER => Some(PrivateKeyDer::Pkcs1(der.into())),
-            SEQUENCE => Some(PrivateKeyDer::Pkcs8(der.into())),
-            OCTET_STRING => Some(PrivateKeyDer::Sec1(der.into())),
+        match fields.next()? {
+            (INTEGER, _) => Some(PrivateKeyDer::Pkcs1(der.into())),
+            (SEQUENCE, algorithm) => {
+                // Go also ignores the version, the attributes and the public key.
+                let key = element(OCTET_STRING, fields.expect_tag(OCTET_STRING)?);
+                let fields = [element(INTEGER, &[0]), element(SEQUENCE, algorithm), key];
+                Some(PrivateKeyDer::Pkcs8(element(SEQUENCE, &fields.concat()).into()))
+            }
+            (OCTET_STRING, _) => Some(PrivateKeyDer::Sec1(der.into())),
             _ => None,
         }
     }

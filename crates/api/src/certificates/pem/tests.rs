@@ -1,5 +1,7 @@
 //! Tests of the PEM forms that Go accepts.
 
+use tokio_rustls::rustls::SignatureScheme;
+
 use super::*;
 use crate::certificates::{certified_key, provider};
 
@@ -33,6 +35,54 @@ fn a_key_loads_under_any_label() {
     }
 }
 
+/// Loads a key, and returns true if its signature is valid.
+fn signs(der: &[u8], scheme: SignatureScheme) -> bool {
+    let key = private_key(block("PRIVATE KEY", "", der).as_bytes()).unwrap();
+    let Ok(key) = provider().key_provider.load_private_key(key) else { return false };
+    let signature = key.choose_scheme(&[scheme]).unwrap().sign(b"message").unwrap();
+    let info = key.public_key().unwrap();
+    let (_, public) = Elements(Elements(&info).expect_tag(SEQUENCE).unwrap()).nth(1).unwrap();
+    let mapping = provider().signature_verification_algorithms.mapping;
+    let (_, algorithms) = mapping.iter().find(|(known, _)| *known == scheme).unwrap();
+    algorithms[0].verify_signature(&public[1..], b"message", &signature).is_ok()
+}
+
+/// The encoded fields of a sequence.
+fn fields(der: &[u8]) -> Vec<Vec<u8>> {
+    let fields = Elements(Elements(der).expect_tag(SEQUENCE).unwrap());
+    fields.map(|(tag, content)| element(tag, content)).collect()
+}
+
+#[test]
+fn rsa_keys_load_with_three_primes_and_without_optional_parts() {
+    let scheme = SignatureScheme::RSA_PSS_SHA512;
+    let [wrapped, bare] =
+        encodings(include_str!("../test_files/rsa_three_primes.key")).try_into().unwrap();
+    assert!(signs(&wrapped, scheme) && signs(&bare, scheme));
+
+    let mut without_null = fields(&wrapped);
+    without_null[1] = element(SEQUENCE, &fields(&without_null[1])[0]);
+    assert!(signs(&element(SEQUENCE, &without_null.concat()), scheme));
+
+    let mut without_crt = fields(&bare)[..6].to_vec();
+    assert!(signs(&element(SEQUENCE, &without_crt.concat()), scheme));
+    without_crt[3][100] ^= 2;
+    assert!(!signs(&element(SEQUENCE, &without_crt.concat()), scheme), "a wrong exponent");
+}
+
+#[test]
+fn the_public_key_in_a_pkcs8_key_is_ignored() {
+    const ED25519: &[u8] = b"\x06\x03\x2b\x65\x70";
+    let fields = [
+        element(INTEGER, &[1]),
+        element(SEQUENCE, ED25519),
+        element(OCTET_STRING, &element(OCTET_STRING, &[7; 32])),
+        // Older releases of *ring* write this tag instead of 0x81.
+        element(0xa1, &element(0x03, &[0; 33])),
+    ];
+    assert!(signs(&element(SEQUENCE, &fields.concat()), SignatureScheme::ED25519));
+}
+
 #[test]
 fn text_headers_and_other_blocks_are_skipped() {
     let der = encodings(KEY).remove(0);
@@ -56,7 +106,6 @@ fn an_unusable_key_file_is_explained() {
         (block("ENCRYPTED PRIVATE KEY", "", b"secret"), KeyError::Encrypted),
         (block("RSA PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\n\n", b"secret"), KeyError::Encrypted),
         (block("OPENSSH PRIVATE KEY", "", b"secret"), KeyError::Encoding),
-        (block("RSA PRIVATE KEY", "", b"\x30\x06\x02\x01\x01\x02\x01\x0f"), KeyError::ManyPrimes),
     ] {
         assert_eq!(private_key(text.as_bytes()).err(), Some(error));
     }

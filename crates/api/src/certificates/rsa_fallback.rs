@@ -1,9 +1,11 @@
-//! RSA keys of 1024 to 2047 bits, which Go accepts and which old authorities and clients have.
+//! RSA keys that Go accepts and aws-lc-rs refuses.
 //!
-//! aws-lc can use them, aws-lc-rs refuses them. So this module calls the library itself, for such keys alone.
+//! These are keys of 1024 to 2047 bits, which old CAs and clients have, and private keys with more
+//! than two primes or without CRT values. aws-lc can use them, so this module calls it directly.
 
-#![allow(unsafe_code, reason = "aws-lc-rs has no safe function for keys of this size")]
+#![allow(unsafe_code, reason = "aws-lc-rs has no safe function for these keys")]
 
+use std::ops::Range;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
@@ -15,7 +17,8 @@ use tokio_rustls::rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
 use crate::certificates::der::{Elements, INTEGER, OCTET_STRING, SEQUENCE};
 
-const SIZES: std::ops::Range<u32> = 1024..2048;
+const PUBLIC_KEY_BITS: Range<u32> = 1024..2048;
+const PRIVATE_KEY_BITS: Range<u32> = 1024..u32::MAX;
 
 /// The salt is as long as the hash.
 const SALT: i32 = -1;
@@ -27,10 +30,11 @@ pub(crate) struct Scheme {
     is_pss: bool,
 }
 
-/// In the order of preference. A key of 1024 bits has no room for PSS with SHA-512.
-const SCHEMES: [(SignatureScheme, Scheme); 5] = [
+/// In the order of preference.
+const SCHEMES: [(SignatureScheme, Scheme); 6] = [
     (SignatureScheme::RSA_PSS_SHA256, Scheme { bits: 256, is_pss: true }),
     (SignatureScheme::RSA_PSS_SHA384, Scheme { bits: 384, is_pss: true }),
+    (SignatureScheme::RSA_PSS_SHA512, Scheme { bits: 512, is_pss: true }),
     (SignatureScheme::RSA_PKCS1_SHA256, Scheme { bits: 256, is_pss: false }),
     (SignatureScheme::RSA_PKCS1_SHA384, Scheme { bits: 384, is_pss: false }),
     (SignatureScheme::RSA_PKCS1_SHA512, Scheme { bits: 512, is_pss: false }),
@@ -77,7 +81,7 @@ impl Scheme {
 pub(crate) fn verify(scheme: Scheme, key: &[u8], message: &[u8], signature: &[u8]) -> bool {
     // SAFETY: the library reads no more than the given length, and returns a key that we own or null.
     let key = unsafe { sys::RSA_public_key_from_bytes(key.as_ptr(), key.len()) };
-    let Some(key) = Key::of_size(key) else { return false };
+    let Some(key) = Key::of_size(key, PUBLIC_KEY_BITS) else { return false };
     let (digest, (number, table)) = (scheme.digest(message), scheme.hash());
     let digest = digest.as_ref();
     // SAFETY: the key lives until the end of this function, and the lengths are those of the slices.
@@ -118,13 +122,49 @@ unsafe impl Sync for Key {}
 
 impl Key {
     /// None for null, and for keys of other sizes.
-    fn of_size(key: *mut sys::RSA) -> Option<Self> {
+    fn of_size(key: *mut sys::RSA, bits: Range<u32>) -> Option<Self> {
         let Some(key) = NonNull::new(key).map(Key) else {
             forget_errors();
             return None;
         };
+        bits.contains(&key.bits()).then_some(key)
+    }
+
+    /// Reads an `RSAPrivateKey` in DER.
+    fn private(der: &[u8]) -> Option<Self> {
+        // SAFETY: as for a public key.
+        let whole = unsafe { sys::RSA_private_key_from_bytes(der.as_ptr(), der.len()) };
+        Key::of_size(whole, PRIVATE_KEY_BITS).or_else(|| Key::without_primes(der))
+    }
+
+    /// Uses only the modulus and the exponents, which makes signing slower.
+    fn without_primes(der: &[u8]) -> Option<Self> {
+        let mut fields = Elements(Elements(der).expect_tag(SEQUENCE)?);
+        let mut next = || fields.expect_tag(INTEGER);
+        let (_version, numbers) = (next()?, [next()?, next()?, next()?]);
+        // SAFETY: the lengths are those of the slices. The library copies the numbers, and reports
+        // a null one as an error.
+        let key = unsafe {
+            let numbers =
+                numbers.map(|it| sys::BN_bin2bn(it.as_ptr(), it.len(), std::ptr::null_mut()));
+            let key = sys::RSA_new_private_key_no_crt(numbers[0], numbers[1], numbers[2]);
+            for number in numbers {
+                sys::BN_clear_free(number);
+            }
+            key
+        };
+        // The library verifies each signature that it makes, so this finds a wrong exponent.
+        Key::of_size(key, PRIVATE_KEY_BITS).filter(|key| key.sign(SCHEMES[0].1, b"").is_some())
+    }
+
+    fn bits(&self) -> u32 {
         // SAFETY: the key is alive.
-        SIZES.contains(&unsafe { sys::RSA_bits(key.0.as_ptr()) }).then_some(key)
+        unsafe { sys::RSA_bits(self.0.as_ptr()) }
+    }
+
+    /// PSS needs space for the hash, the salt, and two more bytes.
+    fn is_large_enough(&self, scheme: Scheme) -> bool {
+        !scheme.is_pss || self.bits() > 2 * u32::from(scheme.bits) + 16
     }
 
     fn sign(&self, scheme: Scheme, message: &[u8]) -> Option<Vec<u8>> {
@@ -192,14 +232,14 @@ fn forget_errors() {
     unsafe { sys::ERR_clear_error() }
 }
 
-/// A small private key, to prove a certificate with.
+/// A private key that signs handshakes and tokens.
 pub(crate) struct PrivateKey {
     key: Arc<Key>,
     public: SubjectPublicKeyInfoDer<'static>,
 }
 
 impl PrivateKey {
-    /// None for every other kind and size of key.
+    /// `None` unless this is a valid RSA key.
     pub(crate) fn read(key: &PrivateKeyDer<'_>) -> Option<Self> {
         let der = match key {
             PrivateKeyDer::Pkcs1(key) => key.secret_pkcs1_der(),
@@ -211,9 +251,7 @@ impl PrivateKey {
             }
             _ => return None,
         };
-        // SAFETY: as for a public key.
-        let key =
-            Key::of_size(unsafe { sys::RSA_private_key_from_bytes(der.as_ptr(), der.len()) })?;
+        let key = Key::private(der)?;
         let public = public_key_to_spki(&alg_id::RSA_ENCRYPTION, key.public()?);
         Some(Self { key: Arc::new(key), public })
     }
@@ -228,8 +266,8 @@ impl std::fmt::Debug for PrivateKey {
 
 impl SigningKey for PrivateKey {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        let chosen = SCHEMES.into_iter().find(|(name, _)| offered.contains(name));
-        let (name, scheme) = chosen?;
+        let mut schemes = SCHEMES.into_iter().filter(|(name, _)| offered.contains(name));
+        let (name, scheme) = schemes.find(|(_, scheme)| self.key.is_large_enough(*scheme))?;
         Some(Box::new(PreparedKey { key: self.key.clone(), name, scheme }))
     }
 
@@ -278,7 +316,7 @@ mod tests {
         let pem = include_bytes!("test_files/rsa1024.key");
         let key = PrivateKey::read(&PrivateKeyDer::from_pem_slice(pem).unwrap()).unwrap();
         let public = key.key.public().unwrap();
-        for (name, scheme) in SCHEMES {
+        for (name, scheme) in SCHEMES.into_iter().filter(|it| key.key.is_large_enough(it.1)) {
             let signature = key.choose_scheme(&[name]).unwrap().sign(b"message").unwrap();
             assert_eq!(signature.len(), 128);
             assert!(verify(scheme, &public, b"message", &signature), "{name:?}");
