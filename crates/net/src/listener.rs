@@ -10,7 +10,7 @@
 //! `SO_KEEPALIVE`, which ends connections whose other side has vanished, and keeps quiet ones alive in load balancers.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, UdpSocket};
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -72,6 +72,43 @@ pub fn bind(url: &Url, options: Options) -> Result<Bound, Error> {
         BoundSocket::Tcp(bind_tcp(host, port, options).map_err(failed)?)
     };
     Ok(Bound { url: url.clone(), socket })
+}
+
+/// Predicts the result of [`bind`] after the `earlier` URLs, without taking the address. It does
+/// not notice other processes, nor whether this host has the IP address.
+///
+/// # Errors
+/// The URL cannot be bound, or overlaps with an earlier one.
+pub fn check_bind(url: &Url, earlier: &[Url], options: Options) -> Result<(), Error> {
+    url.check_bindable()?;
+    let failed = |source| Error::Bind { url: url.clone(), source };
+    if earlier.iter().any(|other| overlap(url, other, options)) {
+        return Err(failed(io::ErrorKind::AddrInUse.into()));
+    }
+    let Some(dir) = url.socket_path().and_then(Path::parent) else { return Ok(()) };
+    // The dot requires a directory.
+    rustix::fs::access(dir.join("."), rustix::fs::Access::WRITE_OK).map_err(|it| failed(it.into()))
+}
+
+/// Whether binding one URL takes the address of the other.
+fn overlap(one: &Url, other: &Url, options: Options) -> bool {
+    let Some((host, other_host)) = one.host().zip(other.host()) else {
+        return one.socket_path() == other.socket_path();
+    };
+    let ips = [host, other_host].map(|host| candidates(host)[0]);
+    let shares_ip = ips[0] == ips[1] || ips.iter().any(IpAddr::is_unspecified);
+    shares_ip && one.port() == other.port() && one.port() != Some(0) && !options.reuse_port
+}
+
+/// Checks that this host has the IP address of `url`. It binds a free UDP port there for a moment.
+///
+/// # Errors
+/// [`Error::Bind`].
+pub fn check_local(url: &Url) -> Result<(), Error> {
+    let Some(host) = url.host() else { return Ok(()) };
+    let results = candidates(host).into_iter().map(|ip| UdpSocket::bind((ip, 0)).map(drop));
+    let result = results.reduce(Result::or).expect("there is at least one candidate");
+    result.map_err(|source| Error::Bind { url: url.clone(), source })
 }
 
 /// The host of a Go listen address as an IP address: the wildcard for an empty host, and for a

@@ -101,6 +101,28 @@ pub fn open(config: &Config) -> Result<Listeners, Error> {
     open_with(config, &mut |url| listener::bind(url, config.socket_options))
 }
 
+/// The URLs of all listeners, in the order in which they are bound.
+pub fn url_lists(config: &Config) -> [&UrlList; 4] {
+    [
+        &config.listen_peer_urls,
+        &config.listen_client_urls,
+        &config.listen_client_http_urls,
+        &config.listen_metrics_urls,
+    ]
+}
+
+/// Finds the URLs that [`open`] cannot bind, or not together. It binds none, since a running
+/// member may have them.
+pub fn check_urls(config: &Config) -> Result<(), Error> {
+    let mut earlier = Vec::new();
+    let mut bind = |url: &Url| {
+        listener::check_bind(url, &earlier, config.socket_options)?;
+        earlier.push(url.clone());
+        Ok(Bound::in_process(url.clone()).0)
+    };
+    url_lists(config).into_iter().try_for_each(|urls| bind_all(urls, &mut bind, None).map(drop))
+}
+
 /// Makes the listener of a URL.
 type Bind<'a> = dyn FnMut(&Url) -> Result<Bound, listener::Error> + 'a;
 

@@ -1,8 +1,6 @@
 //! TLS checks: opens the listeners as a start does, but without sockets, and looks for problems
 //! that would show only at the first connection.
 
-use std::collections::HashSet;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,7 +12,7 @@ use retcd_net::{Bound, Dialer, Stream, Url, listener};
 use retcd_ports::listeners::{self, Listeners, self_signed_dir, tls_settings};
 
 use crate::scratch::Scratch;
-use crate::{Report, Topic, check_writable};
+use crate::{Report, Topic};
 
 /// A certificate that expires within this time gets a warning.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -48,9 +46,12 @@ pub(crate) async fn check(
             return None;
         }
     };
-    let urls =
-        [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls];
-    if urls.into_iter().flatten().any(Url::is_tls) {
+    let urls = listeners::url_lists(config);
+    // The check may run on another host, or in another network namespace.
+    for error in urls.into_iter().flatten().filter_map(|url| listener::check_local(url).err()) {
+        report.warn(Topic::Settings, format!("a start on this host would fail: {error}"));
+    }
+    if urls[1..].iter().copied().flatten().any(Url::is_tls) {
         check_listener("client", &client, report).await;
     }
     if config.listen_peer_urls.iter().any(Url::is_tls) {
@@ -91,20 +92,8 @@ fn link_self_signed(config: &Config, trial: &Config, kind: UrlKind) {
 
 /// The running etcd has the ports, so only conflicts among the member's own URLs are found.
 fn open_listeners(config: &Config) -> Result<Listeners, listeners::Error> {
-    let mut addresses = HashSet::new();
-    listeners::open_with(config, &mut |url| {
-        url.check_bindable()?;
-        let may_repeat = url.port() == Some(0) || config.socket_options.reuse_port;
-        if !addresses.insert(url.address().to_owned()) && !may_repeat {
-            let source = io::ErrorKind::AddrInUse.into();
-            return Err(listener::Error::Bind { url: url.clone(), source });
-        }
-        if let Some(dir) = url.socket_path().and_then(Path::parent) {
-            let failed = |source| listener::Error::Bind { url: url.clone(), source };
-            check_writable(&dir.join(".")).map_err(failed)?;
-        }
-        Ok(Bound::in_process(url.clone()).0)
-    })
+    listeners::check_urls(config)?;
+    listeners::open_with(config, &mut |url| Ok(Bound::in_process(url.clone()).0))
 }
 
 /// Returns true if it found no error.

@@ -2,7 +2,7 @@
 //!
 //! The real files are only read, without a lock on etcd's files: the start's code opens the log and
 //! converts the database, and its writes are discarded. Then that code runs for real, on a sample
-//! of the data in a scratch directory on the same volume. No port is bound.
+//! of the data in a scratch directory on the same volume. It listens on no port.
 //!
 //! | file | checks |
 //! |---|---|

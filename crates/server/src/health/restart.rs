@@ -16,8 +16,9 @@ use std::time::Duration;
 use retcd_backup::{BackupLocation, Keys};
 use retcd_config::logging::Output;
 use retcd_config::{Command, Config, Security, Sources, UrlKind};
+use retcd_net::listener;
 use retcd_net::tls::{self, Connector, Settings};
-use retcd_ports::listeners::self_signed_dir;
+use retcd_ports::listeners::{self, self_signed_dir, url_lists};
 use retcd_startup::member_profile::MemberProfile;
 use retcd_startup::{auth_file, bootstrap};
 use retcd_storage::data_dir::Layout;
@@ -103,6 +104,7 @@ impl Check {
         let reloaded = self.reload();
         let next = reloaded.map_or_else(|| self.running.clone(), Arc::from);
         self.identity(&next);
+        self.listeners(&next);
         self.keys(&next);
         self.tls(UrlKind::Peer, &next, |it| &it.peer_security);
         if serves_tls(&next) {
@@ -149,6 +151,15 @@ impl Check {
         }
         if let Err(error) = bootstrap::check_pin(next, self.local.cluster_id()) {
             self.fail(error, CHECKS);
+        }
+    }
+
+    /// Checks the listen URLs of a changed configuration file.
+    fn listeners(&mut self, next: &Config) {
+        if url_lists(next) != url_lists(&self.running) {
+            self.note("--config-file", listeners::check_urls(next));
+            let mut urls = url_lists(next).into_iter().flatten();
+            self.note("--config-file", urls.try_for_each(listener::check_local));
         }
     }
 

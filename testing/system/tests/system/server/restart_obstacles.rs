@@ -65,6 +65,11 @@ fn the_configuration_file_is_read_again() {
         (format!("{valid}{settings}"), &["has --force-new", "--cluster-id", "--log-outputs"][..]),
         (format!("{valid}log-outputs: [{}]\n", server.dir().display()), &["is a directory"]),
         (valid.replace("data-dir: ", "data-dir: /other"), &["--data-dir is now /other"]),
+        (
+            format!("{valid}listen-metrics-urls: {}\n", peer.replace("127.0.0.1", "0.0.0.0")),
+            &["address in use"],
+        ),
+        (format!("{valid}listen-metrics-urls: http://192.0.2.1:1\n"), &["listen on http://192"]),
         (format!("{valid}snapshot-count: many"), &["would fail: --config-file="]),
     ] {
         fs::write(&path, text).unwrap();

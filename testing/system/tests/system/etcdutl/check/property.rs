@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::{last_file, listing, start, stop};
 
 /// Added to the command line. `DIR` is the seed's directory, with the files `key` and `text`.
-const SETTINGS: [&str; 25] = [
+const SETTINGS: [&str; 27] = [
     "--hold-cluster-version",
     "--force-new-cluster",
     "--self-heal=false",
@@ -37,6 +37,8 @@ const SETTINGS: [&str; 25] = [
     "--auth-token=jwt,sign-method=RS256,priv-key=DIR/member.key",
     "--listen-metrics-urls=https://127.0.0.1:0",
     "--listen-metrics-urls=http://CLIENT",
+    "--listen-metrics-urls=http://localhost:PORT",
+    "--listen-metrics-urls=http://0.0.0.0:PORT",
     "--listen-metrics-urls=unix://DIR/none/socket",
     "--tls-max-version=TLS1.2 --cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
 ];
@@ -98,6 +100,7 @@ fn check_and_start(seed: u64, template: &str, rng: &mut Rng) -> bool {
     for _ in 0..rng.below(3) {
         line = format!("{line} {}", SETTINGS[rng.index(SETTINGS.len())]);
     }
+    let line = line.replace("PORT", client.rsplit_once(':').unwrap().1);
     let line = line.replace("CLIENT", &client).replace("DIR", &dir.display().to_string());
 
     let before = listing(dir);
