@@ -18,6 +18,7 @@ use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::{Backend, MemoryBackend};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::history::HistoryRecord;
+use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::backend::LmdbBackend;
 use retcd_storage::data_dir::Layout;
@@ -324,6 +325,9 @@ pub struct Recovered {
     pub missing: Vec<Member>,
     /// All members as of that state.
     pub members: Vec<Member>,
+    /// For each directory with an intact database, by position: the first revision in which that
+    /// database differs from this state. etcd's files have no checksums, so either may be wrong.
+    pub differences: Vec<(usize, Option<i64>)>,
 }
 
 /// Makes the database at the end of a way, at `path`.
@@ -341,7 +345,21 @@ pub fn recover(
     if remains.iter().any(|remains| remains.revision > revision) {
         return Err(Error::OtherHistory);
     }
+    let compacted = replay.reader().compacted_revision();
     let backend = replay.finish(None)?;
+    let mut differences = Vec::new();
+    for (at, remains) in remains.iter().enumerate() {
+        match &remains.database {
+            Ok(_) if way.from == Some(at) => differences.push((at, None)),
+            Ok(other) => {
+                differences.push((at, first_difference(&*other.backend, &*backend, compacted)?));
+            }
+            Err(_) => {}
+        }
+    }
+    // A database that ends before a disputed revision has no say.
+    let disputed = differences.iter().filter_map(|(_, revision)| *revision).max().unwrap_or(0);
+    differences.retain(|(at, revision)| revision.is_some() || remains[*at].revision >= disputed);
     let mut members: Vec<Member> = Vec::new();
     backend.scan(Bucket::Members, &[], &mut |_, json| {
         members.extend(serde_json::from_slice(json).ok());
@@ -359,11 +377,32 @@ pub fn recover(
     if all - missing.len() >= majority {
         missing.clear();
     }
-    Ok(Recovered { backend, revision, missing, members })
+    Ok(Recovered { backend, revision, missing, members, differences })
+}
+
+/// The first revision of `earlier` that `later` has with other content, or lacks although it is
+/// newer than `compacted`, the compact revision of `later`.
+fn first_difference(
+    earlier: &dyn Backend,
+    later: &dyn Backend,
+    compacted: i64,
+) -> Result<Option<i64>, Error> {
+    let mut result = Ok(None);
+    earlier.scan(Bucket::Key, &[], &mut |key, record| {
+        let revision = RecordKey::decode(key).map_or(0, |(revision, _)| revision.main);
+        result = later.get(Bucket::Key, key).map(|found| {
+            found.map_or(revision > compacted, |found| found != record).then_some(revision)
+        });
+        if matches!(result, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(result?)
 }
 
 #[cfg(test)]
 mod tests {
+    use retcd_state_machine::backend::Batch;
+    use retcd_state_machine::mvcc::Revision;
+
     use super::*;
 
     fn fragment(before: Option<Position>, entries: &[Position]) -> Fragment {
@@ -375,6 +414,25 @@ mod tests {
         let all: Vec<&Fragment> = fragments.iter().collect();
         let entries = entries_behind(start, &fragments[target], usize::MAX, &all)?;
         Some(entries.into_iter().flatten().map(|entry| entry.index).collect())
+    }
+
+    #[test]
+    fn databases_differ_in_changed_records_and_in_missing_ones_after_the_compaction() {
+        let database = |records: &[(i64, &'static str)]| {
+            let mut batch = Batch::default();
+            for &(main, record) in records {
+                let key = RecordKey::new(Revision::new(main, 0), false);
+                batch.records.push((key, record.as_bytes().into()));
+            }
+            let backend = MemoryBackend::default();
+            backend.commit(&batch).unwrap();
+            backend
+        };
+        let earlier = database(&[(2, "a"), (3, "b"), (4, "c")]);
+        let difference = |later, compacted| first_difference(&earlier, &later, compacted).unwrap();
+        assert_eq!(difference(database(&[(3, "b"), (4, "c"), (5, "d")]), 3), None);
+        assert_eq!(difference(database(&[(3, "x"), (4, "c")]), 4), Some(3));
+        assert_eq!(difference(database(&[(2, "a"), (3, "b")]), 3), Some(4));
     }
 
     #[test]

@@ -71,6 +71,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let recovered = recover(&way, &remains, &member.staging().backend_path(), &keys);
     let recovered = recovered.map_err(|error| Failure::error(&error))?;
     drop(growth);
+    check_agreement(&recovered, &names)?;
     let lost = describe_loss(&way, &remains, &recovered);
     if let Some(lost) = lost.as_ref().filter(|_| !invocation.flags.bool(ACCEPT_LOSS.name)) {
         let flag = ACCEPT_LOSS.name;
@@ -122,6 +123,33 @@ fn refuse_misplaced_wal(invocation: &Invocation) -> Result<(), Failure> {
         ))),
         None => Ok(()),
     }
+}
+
+/// Refuses a state unless most of the intact databases agree with it, and warns about the others.
+fn check_agreement(recovered: &Recovered, names: &[String]) -> Result<(), Failure> {
+    let (mut same, mut others) = (Vec::new(), Vec::new());
+    for &(at, difference) in &recovered.differences {
+        match difference {
+            None => same.push(names[at].as_str()),
+            Some(revision) => others.push(format!("{} (at revision {revision})", names[at])),
+        }
+    }
+    if others.is_empty() {
+        return Ok(());
+    }
+    let list = others.join(", ");
+    if same.len() > others.len() {
+        log::warn(
+            "ignored databases whose keys differ from the majority's",
+            &[("data-dir", &list)],
+        );
+        return Ok(());
+    }
+    let furthest = if same.is_empty() { "the logs".to_owned() } else { same.join(", ") };
+    Err(Failure::error(&format!(
+        "the furthest state is that of {furthest}, but the keys differ in {list}. Recover from \
+         each directory alone and compare that revision, then omit the directories that are wrong"
+    )))
 }
 
 /// The old cluster's ID. Warns if its members have no address of the new cluster.

@@ -10,10 +10,14 @@ use std::time::Duration;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{MoveLeaderRequest, PutRequest, RangeRequest};
+use retcd_testkit::fixture::client_of;
 use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Load, MemberPlan, Plan, Workload, binary};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use super::corruption::{VALUE, change_value};
+use crate::fixture::put;
 
 fn disasters() -> u64 {
     std::env::var("DISASTERS").map_or(2, |disasters| disasters.parse().expect("it is a number"))
@@ -141,6 +145,34 @@ async fn a_cluster_without_a_majority_comes_back_from_the_disks_that_are_left() 
         start_all(&mut cluster).await;
     }
     check(workload, &mut cluster).await;
+}
+
+#[tokio::test]
+async fn databases_with_different_keys_are_recovered_only_with_a_majority() {
+    let mut cluster = Cluster::start(Plan::new(5)).await;
+    // Member 0 stops before the disputed revision, and member 1 right after it.
+    cluster.stop(0).await;
+    cluster.leader().await;
+    client_of(&cluster, 1).put(PutRequest { value: VALUE.into(), ..put("k", "") }).await.unwrap();
+    cluster.stop(1).await;
+    change_value(&cluster.data_dir(1).join("member/snap/db"));
+    cluster.leader().await;
+    client_of(&cluster, 2).put(put("later", "v")).await.unwrap();
+    client_of(&cluster, 3).put(put("later", "v")).await.unwrap();
+    for slot in 2..5 {
+        cluster.stop(slot).await;
+    }
+    let recover = |slots: &[usize]| {
+        let (new, mut command) = (TempDir::new().unwrap(), Command::new(binary("etcdutl")));
+        command.arg("recover").args(slots.iter().map(|slot| cluster.data_dir(*slot)));
+        let output = command.arg("--data-dir").arg(new.path().join("data")).output().unwrap();
+        let named = format!("{} (at revision 2)", cluster.data_dir(1).display());
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).contains(&named))
+    };
+    assert_eq!(recover(&[0, 2, 3]), (true, false));
+    assert_eq!(recover(&[1, 2, 3]), (true, true));
+    assert_eq!(recover(&[1, 2]), (false, true));
+    assert_eq!(recover(&[0, 1, 2]), (false, true));
 }
 
 /// The ends of what can be restored: the history and the last revision of each.
