@@ -39,7 +39,6 @@ trait Map {
     fn scan(&self) -> u64;
     fn count(&self, from: &[u8], to: &[u8]) -> u64;
     fn remove(&mut self, key: &[u8]) -> bool;
-    fn load(entries: &[Vec<u8>]) -> Self;
     fn note(&self) -> String;
 }
 
@@ -73,10 +72,6 @@ impl Map for BTree<Record> {
 
     fn remove(&mut self, key: &[u8]) -> bool {
         self.remove(key).is_some()
-    }
-
-    fn load(entries: &[Vec<u8>]) -> Self {
-        Self::from_sorted(entries.iter().enumerate().map(|(n, key)| (key, record(n))))
     }
 
     fn note(&self) -> String {
@@ -125,10 +120,6 @@ impl Map for BTreeMap<Box<[u8]>, Record> {
 
     fn remove(&mut self, key: &[u8]) -> bool {
         self.remove(key).is_some()
-    }
-
-    fn load(entries: &[Vec<u8>]) -> Self {
-        entries.iter().enumerate().map(|(n, key)| (key.as_slice().into(), record(n))).collect()
     }
 
     fn note(&self) -> String {
@@ -226,12 +217,6 @@ fn measure<M: Map>(count: usize) {
     let mut map = M::new();
     keys.iter().enumerate().for_each(|(n, key)| map.put(key, record(n)));
     println!("insert, ascending {:8.0} ns", ns(start, count));
-    print_note(&map);
-    drop(map);
-
-    let start = Instant::now();
-    let map = M::load(&keys);
-    println!("bulk load         {:8.0} ns/key", ns(start, count));
     print_note(&map);
 }
 

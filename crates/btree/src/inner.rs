@@ -22,18 +22,10 @@ pub(crate) struct Inner<V> {
 impl<V: Weight> Inner<V> {
     /// A parent of `first` and of what was split off it.
     pub(crate) fn new_root(first: Node<V>, split: Split<V>) -> Self {
-        let mut root = Self::with_first(first);
-        root.push(&split.separator, split.right);
+        let mut root =
+            Self { slots: Slots::new(), summaries: vec![first.summary()], children: vec![first] };
+        root.insert_child(1, &split.separator, split.right);
         root
-    }
-
-    pub(crate) fn with_first(first: Node<V>) -> Self {
-        Self { slots: Slots::new(), summaries: vec![first.summary()], children: vec![first] }
-    }
-
-    /// Adds a child behind all others.
-    pub(crate) fn push(&mut self, separator: &[u8], child: Node<V>) {
-        self.insert_child(self.children.len(), separator, child);
     }
 
     /// The child that holds `key`, if any does.

@@ -88,13 +88,6 @@ impl<V: Weight> Leaf<V> {
         }
     }
 
-    pub(crate) fn with_larger_map(entries: usize) -> Self {
-        let mut leaf = Self::new();
-        leaf.slots.reserve(entries);
-        leaf.values.reserve_exact(entries);
-        leaf
-    }
-
     /// Releases all spare capacity, for a leaf that is not expected to grow.
     pub(crate) fn shrink(&mut self) {
         self.slots.shrink();

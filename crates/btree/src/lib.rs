@@ -41,7 +41,6 @@
 //! | count, 1 % of keys | 1,130–1,590 | 205,000–300,000         |
 //! | count, half        | 1,290–1,810 | 11,400,000–13,900,000   |
 //! | ascending insert   | 310–400, 64 B | 430–530               |
-//! | bulk load          | 190–240    | 130–150                  |
 //!
 //! A removal closes gaps in four arrays and merges leaves; it is the only operation that is not faster.
 //!
@@ -67,7 +66,6 @@
 //! Sizes are far smaller in the crate's own unit tests, so that short histories reach deep trees; the same tests
 //! run once more against the real sizes as an integration test.
 
-mod bulk;
 mod check;
 mod cursor;
 mod inner;

@@ -271,12 +271,6 @@ impl<O: Offset> Slots<O> {
         if at == 0 { self.prefix_len } else { self.ends[at - 1].get() }
     }
 
-    /// Reserves capacity for exactly `entries` more keys.
-    pub(crate) fn reserve(&mut self, entries: usize) {
-        self.ends.reserve_exact(entries);
-        self.heads.reserve_exact(entries);
-    }
-
     /// Releases all spare capacity, for a node that is not expected to grow.
     pub(crate) fn shrink(&mut self) {
         self.bytes.shrink_to_fit();

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
 
-use crate::bulk;
 use crate::cursor::{Cursor, Range};
 use crate::inner::Inner;
 use crate::leaf::{Leaf, Slot};
@@ -45,15 +44,6 @@ impl<V: Weight> BTree<V> {
     /// An empty map.
     pub fn new() -> Self {
         Self { root: Node::Leaf(Leaf::new()), len: 0 }
-    }
-
-    /// Builds a map from entries in strictly ascending key order, in linear time, with nodes 85 % full.
-    ///
-    /// # Panics
-    /// When the keys do not ascend.
-    pub fn from_sorted<K: AsRef<[u8]>>(entries: impl IntoIterator<Item = (K, V)>) -> Self {
-        let (root, len) = bulk::build(entries);
-        Self { root, len }
     }
 
     /// How many entries there are, live or not.

@@ -56,7 +56,6 @@ enum Step {
         from: Edge,
         to: Edge,
     },
-    Rebuild,
 }
 
 struct Pair {
@@ -94,7 +93,6 @@ impl Pair {
             }
             Step::Mutate { from, to, entries_max } => self.mutate(from, to, *entries_max),
             Step::Walk { from, to } => self.walk(from, to),
-            Step::Rebuild => self.tree = BTree::from_sorted(self.model.clone()),
         }
         self.tree.assert_valid();
         assert_eq!(self.tree.len(), self.model.len());
@@ -296,7 +294,6 @@ fn step(many: u16) -> impl Strategy<Value = Step> {
         2 => any::<usize>().prop_map(Step::ToggleNth),
         2 => mutate,
         5 => (edge(), edge()).prop_map(|(from, to)| Step::Walk { from, to }),
-        1 => Just(Step::Rebuild),
     ]
 }
 

@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `revision`, `record`, `kv`, `key_range` | basic types: a revision, one change, its encoding, a range of keys |
-//! | `index` | the versions of each key |
+//! | `index`, `load` | the versions of each key, and how a start finds them |
 //! | `tail` | the newest changes, for watches and flushes |
 //! | `scan`, `range`, `range_stream`, `txn` | range requests and transactions |
 //! | `pieces` | large answers, encoded while the client takes them |
@@ -19,6 +19,7 @@ mod hash;
 pub(crate) mod index;
 mod key_range;
 pub(crate) mod kv;
+pub(crate) mod load;
 pub(crate) mod pieces;
 pub(crate) mod range;
 pub(crate) mod range_stream;

@@ -49,17 +49,14 @@ impl RunsBuilder {
         self.runs.push(Run { first, end, records: 1, bytes });
     }
 
-    pub(crate) fn append(&mut self, newer: RunsBuilder) {
-        self.runs.extend(newer.runs);
+    /// Drops the candidate with this record, which is a tombstone or one of several versions.
+    pub(crate) fn exclude(&mut self, version: Version) {
+        let after = self.runs.partition_point(|run| run.first <= version.revision());
+        self.runs[after - 1].records = 0;
     }
 
-    /// `has_history` says for each record whether it is a tombstone, or its key has other versions.
-    pub(crate) fn finish(mut self, mut has_history: &[bool]) -> Runs {
-        self.runs.retain(|run| {
-            let (own, rest) = has_history.split_at(run.records as usize);
-            has_history = rest;
-            !own.contains(&true)
-        });
+    pub(crate) fn finish(mut self) -> Runs {
+        self.runs.retain(|run| run.records > 0);
         self.runs.shrink_to_fit();
         Runs { ahead: self.runs.into(), ..Runs::default() }
     }
