@@ -151,7 +151,10 @@ impl Run {
             Action::Decide if step.commands.iter().any(|line| removed_member(line).is_some()) => {
                 return self.run_commands(incident, step, host, shells).await;
             }
-            Action::Decide => self.decide(incident),
+            Action::Decide => {
+                self.give_up_learners(incident, &step.text);
+                self.decide(incident);
+            }
             Action::Configure => {
                 let host = &mut self.hosts[subject()?];
                 let joins = host.is_retcd() && matches!(host.bootstrap, Bootstrap::Join { .. });

@@ -54,11 +54,20 @@ impl Run {
             self.hosts[slot].extra_flag = None;
             self.reconnect(slot);
         }
-        let accused = incident.hosts_with(|it| it == Trouble::FalseAlarm);
-        let learners =
-            accused.iter().map(|slot| &self.hosts[*slot]).filter(|it| it.kind == Kind::Learner);
-        incident.lost.extend(learners.map(|host| host.id).chain(incident.spoiled.iter().copied()));
+        incident.lost.extend(incident.spoiled.iter().copied());
         incident.endpoints = self.intact_voters(incident);
+    }
+
+    /// Declares the learners lost that a step tells the operator to replace.
+    pub(super) fn give_up_learners(&self, incident: &mut Incident, text: &str) {
+        let Some((suspects, _)) = text.split_once("Replace such a learner") else { return };
+        // An etcd learner does not report its own ID, so that comes from the member list.
+        for (id, slot) in &incident.slots {
+            let host = &self.hosts[*slot];
+            if host.kind == Kind::Learner && suspects.split([' ', ',']).any(|it| it == host.name) {
+                incident.lost.insert(*id);
+            }
+        }
     }
 
     /// Links to a removed member do not count.
