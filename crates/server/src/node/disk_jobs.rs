@@ -13,8 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-/// After this long the runtime gets its turn. That also bounds the memory of results, which only
-/// their callers charge to the budget.
+/// After this long the runtime gets its turn.
 const SLICE: Duration = Duration::from_millis(1);
 
 thread_local! {
@@ -44,10 +43,22 @@ where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
+    run_if(|| true, work).await
+}
+
+/// Like [`run`], but also returns `work` if `is_allowed` is false when the job is due.
+pub(crate) async fn run_if<T, F>(
+    is_allowed: impl FnOnce() -> bool + Send + 'static,
+    work: F,
+) -> Result<T, F>
+where
+    T: Send + 'static,
+    F: FnOnce() -> T + Send + 'static,
+{
     let Some(jobs) = JOBS.with(|jobs| jobs.get().cloned()) else { return Err(work) };
     let (sender, result) = oneshot::channel();
     jobs.queued.lock().push_back(Box::new(move |may_run| {
-        let result = if may_run && !sender.is_closed() {
+        let result = if may_run && !sender.is_closed() && is_allowed() {
             Ok(catch_unwind(AssertUnwindSafe(work)))
         } else {
             Err(work)
@@ -65,9 +76,13 @@ impl DiskJobs {
         JOBS.with(|jobs| assert!(jobs.set(self.clone()).is_ok(), "a thread has one queue"));
     }
 
-    /// Wakes the callers of the completed jobs, and waits for a new job.
+    /// Wakes the callers of the completed jobs, and waits for a new job. If jobs are left over from
+    /// the last slice, the runtime first runs its tasks and polls its sockets and timers.
     pub(crate) async fn next(&self) {
         self.complete();
+        if !self.queued.lock().is_empty() {
+            tokio::task::yield_now().await;
+        }
         self.has_queued.notified().await;
     }
 

@@ -1,7 +1,7 @@
-//! [`DiskReads`]: runs the database reads of calls, so that a disk that hangs blocks no other call.
+//! [`DiskReads`]: runs the database reads of calls, so that a slow disk blocks no other call.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use retcd_api::error::RpcError;
 use retcd_state_machine::{ReadError, Reader};
@@ -11,8 +11,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::disk_jobs;
 use super::failure::Failures;
+use super::slow_reads::SlowReads;
 
-/// The most threads that read for client threads whose own read hangs. Further reads wait.
+/// The most threads that read for the client threads while the disk is slow. Further reads wait.
 const THREADS_MAX: usize = 64;
 
 pub(crate) struct DiskReads {
@@ -20,13 +21,15 @@ pub(crate) struct DiskReads {
     in_memory: Reader,
     failures: Arc<Failures>,
     permits: Arc<Semaphore>,
+    slow_reads: Arc<SlowReads>,
     timeout: Duration,
 }
 
 impl DiskReads {
     pub(super) fn new(reader: Reader, failures: Arc<Failures>, timeout: Duration) -> Self {
         let permits = Arc::new(Semaphore::new(THREADS_MAX));
-        DiskReads { in_memory: reader.in_memory(), reader, failures, permits, timeout }
+        let slow_reads = Arc::new(SlowReads::new());
+        DiskReads { in_memory: reader.in_memory(), reader, failures, permits, slow_reads, timeout }
     }
 
     /// A reader that fails instead of waiting for the disk.
@@ -65,18 +68,26 @@ impl DiskReads {
         self.run(self.timeout, read).await?.map_err(|error| self.failures.read_error(error))
     }
 
-    /// Runs `work` as a disk job, or on a blocking thread if this thread hangs. Each has its own
-    /// `limit`, because the response of a slow client may not be polled in between.
+    /// Runs `work` as a disk job, or on a blocking thread if the disk is slow or this thread hangs.
+    /// Each has its own `limit`, because a slow client's response may not be polled in between.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         limit: Duration,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RpcError> {
-        let work =
-            match timeout(limit, disk_jobs::run(work)).await.map_err(|_| RpcError::Timeout)? {
-                Ok(result) => return Ok(result),
-                Err(work) => work,
-            };
+        let slow_reads = self.slow_reads.clone();
+        let work = move || {
+            let began = Instant::now();
+            let result = work();
+            slow_reads.record(began);
+            result
+        };
+        let slow_reads = self.slow_reads.clone();
+        let job = disk_jobs::run_if(move || !slow_reads.are_expected(Instant::now()), work);
+        let work = match timeout(limit, job).await.map_err(|_| RpcError::Timeout)? {
+            Ok(result) => return Ok(result),
+            Err(work) => work,
+        };
         // A task, since a future that is not polled would keep its permit from other calls.
         let permit = self.permits.clone().acquire_owned();
         let task = AbortOnDropHandle::new(tokio::spawn(async move {

@@ -57,6 +57,7 @@ mod reads;
 mod renewals;
 mod request;
 mod short_timer;
+mod slow_reads;
 mod status;
 pub(crate) mod ticks;
 

@@ -182,4 +182,30 @@ mod tests {
         };
         tokio::task::spawn_blocking(client_thread).await.unwrap();
     }
+
+    #[test]
+    fn tasks_run_between_slow_jobs() {
+        const JOBS: u64 = 50;
+        let done = Arc::new(AtomicU64::new(0));
+        let calls = async move {
+            let jobs = (0..JOBS).map(|_| {
+                let done = done.clone();
+                disk_jobs::run(move || {
+                    std::thread::sleep(Duration::from_millis(2));
+                    done.fetch_add(1, Ordering::SeqCst);
+                })
+            });
+            let observer = async {
+                while done.load(Ordering::SeqCst) == 0 {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+                assert!(done.load(Ordering::SeqCst) < JOBS, "a timer has waited for all jobs");
+            };
+            tokio::join!(biased; futures_util::future::join_all(jobs), observer);
+        };
+        let runtime = Arc::new(retcd_ports::runtime::new().unwrap());
+        ClientThread::default().run(&runtime, 0, &Mailbox::default(), async {
+            tokio::spawn(calls).await.unwrap();
+        });
+    }
 }
