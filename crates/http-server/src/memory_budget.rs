@@ -8,11 +8,19 @@
 //! leases, so that one client's large requests do not starve the others. Raft's own messages are never refused.
 //! Requests and proposals always have half of the budget, however much slow readers hold. So the
 //! total can reach one and a half times the budget.
+//!
+//! A read from the disk [waits](MemoryBudget::wait_for_read) for its memory. The thread that frees
+//! memory makes the reservations of the waiting reads, in order. Together they get a quarter of the
+//! budget, so a disk that hangs leaves memory for answers from the cache.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 /// Requests and answers up to this size are served until the budget is used up completely.
 pub const SMALL_BYTES: usize = 16 << 10;
@@ -22,6 +30,8 @@ pub const SMALL_BYTES: usize = 16 << 10;
 pub enum Use {
     /// Answers that clients have not taken yet.
     Answers,
+    /// Answers that are being read from the disk.
+    Reads,
     /// Messages of clients that are being received, or served.
     Requests,
     /// Requests on their way into the log, until they are applied.
@@ -35,13 +45,20 @@ pub enum Use {
 }
 
 impl Use {
-    pub const ALL: [Use; 6] =
-        [Use::Answers, Use::Requests, Use::Proposals, Use::Unwritten, Use::Watches, Use::Snapshots];
+    pub const ALL: [Use; 7] = [
+        Use::Answers,
+        Use::Reads,
+        Use::Requests,
+        Use::Proposals,
+        Use::Unwritten,
+        Use::Watches,
+        Use::Snapshots,
+    ];
 
     /// Whether the memory is held until a client reads.
     fn is_output(self) -> bool {
         match self {
-            Use::Answers | Use::Watches | Use::Snapshots => true,
+            Use::Answers | Use::Reads | Use::Watches | Use::Snapshots => true,
             Use::Requests | Use::Proposals | Use::Unwritten => false,
         }
     }
@@ -50,6 +67,7 @@ impl Use {
     pub fn name(self) -> &'static str {
         match self {
             Use::Answers => "answers",
+            Use::Reads => "reads",
             Use::Requests => "requests",
             Use::Proposals => "proposals",
             Use::Unwritten => "unwritten",
@@ -64,11 +82,24 @@ impl Use {
 pub struct MemoryBudget {
     limit: usize,
     held: [AtomicUsize; Use::ALL.len()],
+    queue: Mutex<Queue>,
+    /// This flag and `held` are sequentially consistent: either the thread that frees memory sees
+    /// the waiter, or the waiter sees the free memory.
+    has_waiters: AtomicBool,
+}
+
+/// The reads that wait for memory.
+#[derive(Debug, Default)]
+struct Queue {
+    next_ticket: u64,
+    /// By ticket. The memory belongs to the waiter as soon as its entry is removed.
+    waiters: BTreeMap<u64, (usize, oneshot::Sender<()>)>,
 }
 
 impl MemoryBudget {
     pub fn new(limit: usize) -> Self {
-        MemoryBudget { limit, held: Default::default() }
+        let (queue, has_waiters) = Default::default();
+        MemoryBudget { limit, held: Default::default(), queue, has_waiters }
     }
 
     pub fn limit(&self) -> usize {
@@ -76,12 +107,14 @@ impl MemoryBudget {
     }
 
     pub fn held(&self, by: Use) -> usize {
-        self.held[by as usize].load(Ordering::Relaxed)
+        self.held[by as usize].load(Ordering::SeqCst)
     }
 
     /// Publishes a sum that its owner keeps. A use is either published or reserved, never both.
     pub fn set(&self, by: Use, bytes: usize) {
-        self.held[by as usize].store(bytes, Ordering::Relaxed);
+        if self.held[by as usize].swap(bytes, Ordering::SeqCst) > bytes {
+            self.freed();
+        }
     }
 
     /// What a single request may hold at most.
@@ -91,7 +124,10 @@ impl MemoryBudget {
 
     /// Publishes one of several sums under the same use: it was `old` before.
     pub fn change(&self, by: Use, old: usize, new: usize) {
-        self.held[by as usize].fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
+        self.held[by as usize].fetch_add(new.wrapping_sub(old), Ordering::SeqCst);
+        if new < old {
+            self.freed();
+        }
     }
 
     /// Whether one use alone takes all of it.
@@ -104,19 +140,20 @@ impl MemoryBudget {
     /// # Errors
     /// A refusal for the client.
     pub fn check(&self, by: Use, bytes: usize) -> Result<(), RpcError> {
-        let limit = if bytes <= SMALL_BYTES { self.limit } else { self.limit / 4 * 3 };
+        if self.has_space(by, bytes) { Ok(()) } else { Err(refusal()) }
+    }
+
+    fn has_space(&self, by: Use, bytes: usize) -> bool {
         let [input, output] = [false, true].map(|is_output| {
             let uses = Use::ALL.into_iter().filter(|it| it.is_output() == is_output);
             uses.map(|it| self.held(it)).fold(0, usize::saturating_add)
         });
         let output = if by.is_output() { output } else { output.min(self.limit / 4) };
-        if input.saturating_add(output).saturating_add(bytes) <= limit {
-            return Ok(());
-        }
-        Err(RpcError::other(
-            Code::ResourceExhausted,
-            "etcdserver: requests in progress take too much memory, try again later",
-        ))
+        input.saturating_add(output).saturating_add(bytes) <= self.limit_for(bytes)
+    }
+
+    fn limit_for(&self, bytes: usize) -> usize {
+        if bytes <= SMALL_BYTES { self.limit } else { self.limit / 4 * 3 }
     }
 
     /// Takes `bytes` until the reservation is dropped.
@@ -130,8 +167,82 @@ impl MemoryBudget {
 
     /// The same for the member's own work, which is never refused.
     pub fn take(self: &Arc<Self>, by: Use, bytes: usize) -> Reservation {
-        self.held[by as usize].fetch_add(bytes, Ordering::Relaxed);
+        self.change(by, 0, bytes);
         Reservation { budget: Arc::clone(self), by, bytes }
+    }
+
+    /// Reserves memory for a read, after the reads that have waited longer.
+    ///
+    /// # Errors
+    /// A refusal for the client: at the deadline, or at once if the read can never fit.
+    pub async fn wait_for_read(
+        self: &Arc<Self>,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<Reservation, RpcError> {
+        if bytes > self.limit_for(bytes) {
+            return Err(refusal());
+        }
+        let (sender, granted) = oneshot::channel();
+        let mut waiter = {
+            let mut queue = self.queue.lock();
+            let ticket = queue.next_ticket;
+            queue.next_ticket += 1;
+            queue.waiters.insert(ticket, (bytes, sender));
+            self.has_waiters.store(true, Ordering::SeqCst);
+            Waiter { budget: self, ticket, bytes }
+        };
+        self.freed();
+        timeout_at(deadline, granted).await.map_err(|_| refusal())?.map_err(|_| refusal())?;
+        let bytes = std::mem::take(&mut waiter.bytes);
+        Ok(Reservation { budget: Arc::clone(self), by: Use::Reads, bytes })
+    }
+
+    /// Passes free memory to the waiting reads.
+    fn freed(&self) {
+        if !self.has_waiters.load(Ordering::SeqCst) {
+            return;
+        }
+        let mut queue = self.queue.lock();
+        while let Some(first) = queue.waiters.first_entry()
+            && self.may_read(first.get().0)
+        {
+            let (bytes, sender) = first.remove();
+            self.change(Use::Reads, 0, bytes);
+            // If the call has just ended, its `Waiter` returns the memory.
+            let _ = sender.send(());
+        }
+        self.has_waiters.store(!queue.waiters.is_empty(), Ordering::SeqCst);
+    }
+
+    fn may_read(&self, bytes: usize) -> bool {
+        let reading = self.held(Use::Reads);
+        (reading == 0 || reading + bytes <= self.largest_request())
+            && self.has_space(Use::Reads, bytes)
+    }
+}
+
+fn refusal() -> RpcError {
+    let text = "etcdserver: requests in progress take too much memory, try again later";
+    RpcError::other(Code::ResourceExhausted, text)
+}
+
+/// Leaves the queue when it is dropped, or returns the memory that was granted and not taken.
+struct Waiter<'a> {
+    budget: &'a MemoryBudget,
+    ticket: u64,
+    bytes: usize,
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let was_granted = self.budget.queue.lock().waiters.remove(&self.ticket).is_none();
+        if was_granted {
+            self.budget.change(Use::Reads, self.bytes, 0);
+        } else {
+            // A smaller read may now be the first.
+            self.budget.freed();
+        }
     }
 }
 
@@ -143,14 +254,27 @@ pub struct Reservation {
     bytes: usize,
 }
 
+impl Reservation {
+    /// Exchanges this reservation for another. Only the bytes beyond its size need free space.
+    pub fn exchange(self, by: Use, bytes: usize) -> Option<Reservation> {
+        let fits = bytes <= self.bytes || self.budget.has_space(by, bytes - self.bytes);
+        fits.then(|| self.budget.take(by, bytes))
+    }
+}
+
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.held[self.by as usize].fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.change(self.by, self.bytes, 0);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use futures_util::FutureExt;
+
     use super::*;
 
     const LIMIT: usize = 100 * SMALL_BYTES;
@@ -183,5 +307,59 @@ mod tests {
         budget.check(Use::Proposals, SMALL_BYTES).unwrap();
         budget.set(Use::Unwritten, LIMIT);
         budget.check(Use::Proposals, 1).unwrap_err();
+    }
+
+    fn later() -> Instant {
+        Instant::now() + Duration::from_secs(60)
+    }
+
+    #[tokio::test]
+    async fn reads_get_memory_in_order() {
+        let budget = Arc::new(MemoryBudget::new(LIMIT));
+        budget.set(Use::Unwritten, LIMIT / 100 * 60);
+        let mut large = Box::pin(budget.wait_for_read(LIMIT / 5, later()));
+        let mut small = pin!(budget.wait_for_read(LIMIT / 20, later()));
+        assert!((&mut large).now_or_never().is_none());
+        assert!((&mut small).now_or_never().is_none(), "it would fit, but came later");
+
+        budget.set(Use::Unwritten, 0);
+        let small = small.await.unwrap();
+        assert_eq!(budget.held(Use::Reads), LIMIT / 4);
+        drop((large, small));
+        assert_eq!(budget.held(Use::Reads), 0, "a cancelled read returns what it was granted");
+    }
+
+    #[tokio::test]
+    async fn reads_that_hang_leave_memory_for_other_answers() {
+        let budget = Arc::new(MemoryBudget::new(LIMIT));
+        let hung = budget.wait_for_read(LIMIT / 4, later()).await.unwrap();
+        let mut next = pin!(budget.wait_for_read(LIMIT / 20, later()));
+        assert!((&mut next).now_or_never().is_none());
+        budget.reserve(Use::Answers, LIMIT / 2).unwrap();
+
+        let _answer = hung.exchange(Use::Answers, LIMIT / 5).unwrap();
+        assert_eq!(budget.held(Use::Answers), LIMIT / 5);
+        next.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_read_leaves_the_queue_at_its_deadline() {
+        let budget = Arc::new(MemoryBudget::new(LIMIT));
+        budget.set(Use::Watches, LIMIT / 2);
+        let soon = Instant::now() + Duration::from_millis(1);
+        let (large, small) = tokio::join!(
+            biased;
+            budget.wait_for_read(LIMIT / 2, soon),
+            budget.wait_for_read(LIMIT / 10, later())
+        );
+        assert_eq!(large.unwrap_err().code(), Code::ResourceExhausted);
+        drop(small.unwrap());
+        assert_eq!(budget.held(Use::Reads), 0);
+    }
+
+    #[test]
+    fn a_read_that_can_never_fit_is_refused_at_once() {
+        let budget = Arc::new(MemoryBudget::new(LIMIT));
+        budget.wait_for_read(LIMIT, later()).now_or_never().unwrap().unwrap_err();
     }
 }

@@ -184,7 +184,7 @@ metrics! {
     mvcc_history_revisions: Gauge = one(), "retcd_mvcc_history_revisions", "Revisions since the last compaction, which can still be read.";
     queue_depth: GaugeVec<1> = by(["queue"]), "retcd_queue_depth", "Length of a queue: proposals (for the log), watch_events (for watch streams), peer_messages (for other members).";
     queue_bytes: GaugeVec<1> = by(["queue"]), "retcd_queue_bytes", "Bytes in a queue: backend (applied but not yet written to the database file), peer_messages (for other members).";
-    request_memory_bytes: GaugeVec<1> = by(["use"]), "retcd_request_memory_bytes", "Memory held for requests, out of the budget --experimental-request-memory-bytes: answers, requests, proposals (not committed yet), unwritten (applied changes that the database file does not have), watches, snapshots.";
+    request_memory_bytes: GaugeVec<1> = by(["use"]), "retcd_request_memory_bytes", "Memory held for requests, out of the budget --experimental-request-memory-bytes: answers, reads (answers being read from the disk), requests, proposals (not committed yet), unwritten (applied changes that the database file does not have), watches, snapshots.";
     disk_shortage: GaugeVec<1> = by(["file"]), "retcd_disk_shortage", "1 while the log or the database cannot grow for lack of disk space. Writes that need space are refused.";
     backup_is_writing: Gauge = one(), "retcd_backup_is_writing", "1 while this member writes the backup.";
     backup_lag_seconds: Gauge = one(), "retcd_backup_lag_seconds", "Age of the oldest applied entry that is not in the backup. Members that do not write the backup check every 5 seconds, or every 10 in a bucket.";

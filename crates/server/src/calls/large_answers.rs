@@ -3,6 +3,9 @@
 //! A read that visits many keys runs on a blocking thread, a few at a time, so that it does not stall the client thread. An answer
 //! above [`WHOLE_BYTES`] is not built in memory: its length is sent first, and its pieces are read from the store when the
 //! connection can send more ([`retcd_state_machine::mvcc::Pieces`]).
+//!
+//! A read reserves its memory before it takes records from the disk. If the budget is used up, the
+//! call waits and holds nothing, and then reads again.
 
 use std::sync::Arc;
 
@@ -12,6 +15,7 @@ use retcd_http_server::memory_budget::{Reservation, SMALL_BYTES, Use};
 use retcd_state_machine::mvcc::{self, LONG_KEYS, Limits};
 use retcd_state_machine::{ReadError, Reader};
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
 
 use super::Answer;
 use super::answer::Rest;
@@ -20,7 +24,7 @@ use crate::node::{DiskReads, Failures, LocalMember};
 /// Answers up to this size are built in one piece, which is cheaper than streaming.
 const WHOLE_BYTES: usize = 4 << 20;
 const PIECE_BYTES: usize = 64 << 10;
-/// The memory of a streamed answer: a few pieces in the connection's buffer.
+/// The memory of a streamed answer besides its largest record: a few pieces in a buffer.
 const IN_FLIGHT_BYTES: usize = 512 << 10;
 
 /// While the answers in progress take more than this, further large ones are streamed.
@@ -36,7 +40,6 @@ pub(crate) struct LargeAnswers {
     local: Arc<LocalMember>,
     failures: Arc<Failures>,
     disk_reads: Arc<DiskReads>,
-    limits: Limits,
 }
 
 impl LargeAnswers {
@@ -46,18 +49,12 @@ impl LargeAnswers {
         disk_reads: Arc<DiskReads>,
     ) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let limits = Limits {
-            whole_bytes: WHOLE_BYTES,
-            piece_bytes: PIECE_BYTES,
-            held_bytes: local.memory().largest_request(),
-        };
         LargeAnswers {
             permits: Arc::new(Semaphore::new(processors.max(2))),
             disk_permits: Arc::new(Semaphore::new(processors.max(4))),
             local,
             failures,
             disk_reads,
-            limits,
         }
     }
 
@@ -69,30 +66,66 @@ impl LargeAnswers {
         read: F,
     ) -> Result<Answer, RpcError>
     where
-        F: Fn(&Reader, Limits) -> Result<mvcc::Answer, ReadError> + Send + 'static,
+        F: Fn(&Reader, Limits) -> Result<mvcc::Answer, ReadError> + Send + Sync + 'static,
     {
-        let limits = self.limits();
-        if keys <= LONG_STORED_KEYS {
-            return self.account(self.disk_reads.read(move |reader| read(reader, limits)).await?);
-        }
-        let answer = match (keys <= LONG_KEYS).then(|| read(self.disk_reads.in_memory(), limits)) {
-            None => Box::pin(self.spawn_read(&self.permits, reader.clone(), read)).await?,
-            Some(Err(ReadError::NeedsDisk)) => {
-                let read = self.spawn_read(&self.disk_permits, reader.clone(), read);
-                let read = Box::pin(tokio::time::timeout(self.disk_reads.timeout(), read));
-                read.await.map_err(|_| RpcError::Timeout)??
+        let mut needed = 0;
+        if keys <= LONG_KEYS {
+            match self.conclude(read(self.disk_reads.in_memory(), self.limits(0)), None)? {
+                Attempt::Answered(answer) => return Ok(answer),
+                Attempt::Needs(bytes) => needed = bytes,
             }
-            Some(answer) => answer,
-        };
-        self.account(answer.map_err(|error| self.failures.read_error(error))?)
+        }
+        Box::pin(self.reserve_and_read(reader, keys, needed, Arc::new(read))).await
     }
 
-    fn limits(&self) -> Limits {
-        let memory = self.local.memory();
-        if memory.held(Use::Answers) < BUILT_BYTES_MAX.min(memory.largest_request()) {
-            return self.limits;
+    /// Repeats the read until its reservation suffices. Writes may enlarge the answer meanwhile.
+    async fn reserve_and_read<F>(
+        &self,
+        reader: &Reader,
+        keys: u64,
+        mut needed: usize,
+        read: Arc<F>,
+    ) -> Result<Answer, RpcError>
+    where
+        F: Fn(&Reader, Limits) -> Result<mvcc::Answer, ReadError> + Send + Sync + 'static,
+    {
+        let (memory, limit) = (self.local.memory(), self.disk_reads.timeout());
+        let mut deadline = None;
+        loop {
+            let mut held = None;
+            if needed > SMALL_BYTES {
+                let deadline = *deadline.get_or_insert_with(|| Instant::now() + limit);
+                held = Some(memory.wait_for_read(needed, deadline).await?);
+            }
+            let (read, reader, limits) = (read.clone(), reader.clone(), self.limits(needed));
+            // The work owns the reservation, because it continues if the call is cancelled.
+            let work = move || (read(&reader, limits), held);
+            let (result, held) = if keys <= LONG_STORED_KEYS {
+                self.disk_reads.run(limit, work).await?
+            } else if keys <= LONG_KEYS {
+                let work = timeout(limit, spawn(&self.disk_permits, work));
+                work.await.map_err(|_| RpcError::Timeout)??
+            } else {
+                spawn(&self.permits, work).await?
+            };
+            match self.conclude(result, held)? {
+                Attempt::Answered(answer) => return Ok(answer),
+                // A transaction reports only its ranges so far. Doubling bounds the attempts.
+                Attempt::Needs(bytes) => needed = bytes.max(WHOLE_BYTES.min(2 * needed)),
+            }
         }
-        Limits { whole_bytes: IN_FLIGHT_BYTES, ..self.limits }
+    }
+
+    /// The limits of a read that has reserved these bytes.
+    fn limits(&self, reserved: usize) -> Limits {
+        let memory = self.local.memory();
+        let has_space = memory.held(Use::Answers) < BUILT_BYTES_MAX.min(memory.largest_request());
+        let built_bytes = if has_space { WHOLE_BYTES } else { IN_FLIGHT_BYTES };
+        Limits {
+            whole_bytes: reserved.clamp(built_bytes, WHOLE_BYTES),
+            piece_bytes: PIECE_BYTES,
+            held_bytes: reserved.max(SMALL_BYTES),
+        }
     }
 
     /// Like [`read`](Self::read), for a small result.
@@ -102,48 +135,74 @@ impl LargeAnswers {
         is_long: bool,
         read: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, RpcError> {
-        if is_long {
-            Box::pin(self.spawn_read(&self.permits, reader.clone(), |reader, _| read(reader))).await
-        } else {
-            Ok(read(reader))
+        if !is_long {
+            return Ok(read(reader));
         }
+        let reader = reader.clone();
+        Box::pin(spawn(&self.permits, move || read(&reader))).await
     }
 
-    async fn spawn_read<F, T>(
+    /// Charges the answer to the memory budget until it is sent. An answer that does not fit is
+    /// dropped. `held` is the reservation of the read.
+    fn conclude(
         &self,
-        permits: &Arc<Semaphore>,
-        reader: Reader,
-        read: F,
-    ) -> Result<T, RpcError>
-    where
-        F: FnOnce(&Reader, Limits) -> T + Send + 'static,
-        T: Send + 'static,
-    {
-        // Acquire the permit before spawning, so that a cancelled call leaves the queue.
-        let permit = permits.clone().acquire_owned().await.map_err(|_| RpcError::Stopped)?;
-        let limits = self.limits();
-        let work = tokio::task::spawn_blocking(move || {
-            let answer = read(&reader, limits);
-            drop(permit);
-            answer
+        result: Result<mvcc::Answer, ReadError>,
+        held: Option<Reservation>,
+    ) -> Result<Attempt, RpcError> {
+        let memory = self.local.memory();
+        let mvcc::Answer { revision, body, rest } = match result {
+            Ok(answer) => answer,
+            Err(ReadError::NeedsDisk) => return Ok(Attempt::Needs(0)),
+            Err(ReadError::TooLarge(bytes)) if as_size(bytes) <= memory.largest_request() => {
+                return Ok(Attempt::Needs(as_size(bytes)));
+            }
+            Err(error) => return Err(self.failures.read_error(error)),
+        };
+        if rest.is_none() && body.len() <= SMALL_BYTES {
+            return Ok(Attempt::Answered(Answer::at(revision, body)));
+        }
+        let streamed = rest.as_ref().map_or(0, |pieces| {
+            as_size(pieces.remaining()).min(IN_FLIGHT_BYTES + as_size(pieces.record_bytes_max()))
         });
-        work.await.map_err(|_| RpcError::Stopped)
+        let bytes = body.len() + streamed;
+        let held = match held {
+            Some(held) => held.exchange(Use::Answers, bytes),
+            None => memory.reserve(Use::Answers, bytes).ok(),
+        };
+        let Some(held) = held else { return Ok(Attempt::Needs(bytes)) };
+        Ok(Attempt::Answered(match rest {
+            Some(pieces) => {
+                let rest = Rest::new(pieces, self.disk_reads.clone(), held);
+                Answer { rest: Some(Box::new(rest)), ..Answer::at(revision, body) }
+            }
+            None => Answer::at(revision, Bytes::from_owner(Held { body, _held: held })),
+        }))
     }
+}
 
-    /// Charges the answer to the memory budget until it is sent.
-    fn account(&self, answer: mvcc::Answer) -> Result<Answer, RpcError> {
-        let mvcc::Answer { revision, body, rest } = answer;
-        if let Some(pieces) = rest {
-            let held = self.local.memory().reserve(Use::Answers, IN_FLIGHT_BYTES)?;
-            let rest = Rest::new(pieces, self.disk_reads.clone(), held);
-            return Ok(Answer { rest: Some(Box::new(rest)), ..Answer::at(revision, body) });
-        }
-        if body.len() <= SMALL_BYTES {
-            return Ok(Answer::at(revision, body));
-        }
-        let held = self.local.memory().reserve(Use::Answers, body.len())?;
-        Ok(Answer::at(revision, Bytes::from_owner(Held { body, _held: held })))
-    }
+/// The result of one read.
+enum Attempt {
+    Answered(Answer),
+    /// The read must be repeated with access to the disk, and with a reservation of these bytes.
+    Needs(usize),
+}
+
+/// Runs `work` on a blocking thread.
+async fn spawn<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, RpcError> {
+    // Acquire the permit before spawning, so that a cancelled call leaves the queue.
+    let permit = permits.clone().acquire_owned().await.map_err(|_| RpcError::Stopped)?;
+    let work = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    work.await.map_err(|_| RpcError::Stopped)
+}
+
+fn as_size(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 /// The body of an answer, counted in the budget until the last reference to it is gone.

@@ -37,7 +37,8 @@ pub struct Limits {
     pub whole_bytes: usize,
     /// Size of a piece; a single record may be larger.
     pub piece_bytes: usize,
-    /// Values on disk that a read may hold at once. Only sorting by value needs it.
+    /// The most memory for an answer or a sort that needs records from the disk. A read that needs
+    /// more fails with [`ReadError::TooLarge`] before it reads them.
     pub held_bytes: usize,
 }
 
@@ -64,6 +65,8 @@ pub(crate) struct Rest {
     /// Encoded size of the records.
     pub(super) bytes: u64,
     pub(super) piece_bytes: usize,
+    /// No record is larger.
+    pub(super) record_bytes_max: u64,
     /// The fields after the records.
     pub(super) end: Vec<u8>,
 }
@@ -187,6 +190,15 @@ impl Pieces {
     /// Bytes that are still to come.
     pub fn remaining(&self) -> u64 {
         self.bytes
+    }
+
+    /// By how much a piece may exceed its intended size, because it has whole records.
+    pub fn record_bytes_max(&self) -> u64 {
+        let rests = self.parts.iter().filter_map(|part| match part {
+            Part::Rest(rest) => Some(rest.record_bytes_max),
+            Part::Bytes(_) => None,
+        });
+        rests.max().unwrap_or(0)
     }
 
     /// The fields behind the records of a range, as long as these are under way.

@@ -156,8 +156,13 @@ impl<'r> Query<'r> {
         let end = if rest.is_some() { &mut after_rest } else { out };
         kv::put_int64(3, i64::from(is_more), end);
         kv::put_int64(4, scan.count.cast_signed(), end);
-        let piece_bytes = limits.piece_bytes;
-        Ok(rest.map(|(records, bytes)| Rest { records, bytes, piece_bytes, end: after_rest }))
+        Ok(rest.map(|(records, bytes)| Rest {
+            records,
+            bytes,
+            piece_bytes: limits.piece_bytes,
+            record_bytes_max: scan.record_bytes_max,
+            end: after_rest,
+        }))
     }
 
     /// Encodes an unsorted response. Returns whether there are more keys than the limit.
@@ -195,6 +200,7 @@ impl<'r> Query<'r> {
             }
         }
         if bytes <= limits.whole_bytes as u64 {
+            check_held(scan, bytes, limits)?;
             self.encode(scan, view, out)?;
             return Ok((is_more, None));
         }
@@ -222,6 +228,7 @@ impl<'r> Query<'r> {
                 let versions: Vec<_> = scan.items.iter().map(Item::found).collect();
                 return Ok(Some((Records::Sorted(versions.into_iter()), bytes)));
             }
+            check_held(scan, bytes, limits)?;
         }
         self.encode(scan, view, out)?;
         Ok(None)
@@ -300,6 +307,14 @@ impl<'r> Query<'r> {
         }
         Ok(())
     }
+}
+
+/// Refuses to build an answer of `bytes` from the disk if the caller has reserved less.
+fn check_held(scan: &Scan<'_>, bytes: u64, limits: Limits) -> Result<(), ScanError> {
+    if bytes > limits.held_bytes as u64 && scan.stored_bytes() > 0 {
+        return Err(ScanError::TooLarge(bytes));
+    }
+    Ok(())
 }
 
 fn sort_by_number(items: &mut [Item], is_descending: bool, number: impl Fn(&Item) -> i64) {

@@ -133,6 +133,8 @@ pub(crate) struct Scan<'r> {
     /// Items collected so far, including those that were encoded and removed.
     collected: usize,
     pub(crate) count: u64,
+    /// The size of the largest record that was collected.
+    pub(crate) record_bytes_max: u64,
     buffer: Vec<u8>,
     /// The current key in one piece.
     key: Vec<u8>,
@@ -162,6 +164,7 @@ impl<'r> Scan<'r> {
             items: Vec::new(),
             collected: 0,
             count: 0,
+            record_bytes_max: 0,
             buffer: Vec::new(),
             key: Vec::new(),
             step_bytes_max: u64::MAX,
@@ -308,6 +311,7 @@ impl<'r> Scan<'r> {
         };
         self.collected += 1;
         self.items.push(Item { version, numbers, source });
+        self.record_bytes_max = self.record_bytes_max.max(version.put_bytes());
         version.put_bytes()
     }
 

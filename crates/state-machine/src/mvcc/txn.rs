@@ -393,7 +393,7 @@ pub(crate) fn read_only(
         Request::RequestRange(range) => check_range(range.revision, current, compacted),
         Request::RequestPut(_) | Request::RequestDeleteRange(_) | Request::RequestTxn(_) => Ok(()),
     })?;
-    let mut reads = Reads { view, current, limits, lowest: current };
+    let mut reads = Reads { view, current, limits, built_bytes: 0, lowest: current };
     let mut parts = reads.answer(txn, &mut path.into_iter())?;
     Ok(ReadOnly { body: parts.take_first(), rest: parts, lowest: reads.lowest })
 }
@@ -402,8 +402,10 @@ pub(crate) fn read_only(
 struct Reads<'v, V> {
     view: &'v V,
     current: i64,
-    /// What is left of them for the next range: all together may be as large as one.
+    /// For all ranges together.
     limits: Limits,
+    /// The size of the earlier ranges' answers.
+    built_bytes: usize,
     lowest: i64,
 }
 
@@ -442,8 +444,18 @@ impl<V: View> Reads<'_, V> {
         let at = read_at(request, self.current);
         let mut body = Vec::new();
         put_header(self.current, &mut body);
-        let rest = Query::new(request).answer(self.view, at, self.limits, &mut body)?;
-        self.limits.whole_bytes = self.limits.whole_bytes.saturating_sub(body.len());
+        let limits = Limits {
+            whole_bytes: self.limits.whole_bytes.saturating_sub(self.built_bytes),
+            held_bytes: self.limits.held_bytes.saturating_sub(self.built_bytes),
+            ..self.limits
+        };
+        let rest = match Query::new(request).answer(self.view, at, limits, &mut body) {
+            Err(ScanError::TooLarge(bytes)) => {
+                return Err(ScanError::TooLarge(self.built_bytes as u64 + bytes));
+            }
+            rest => rest?,
+        };
+        self.built_bytes += body.len();
         let mut response = Parts::default();
         response.write(|out| *out = body);
         if let Some(rest) = rest {

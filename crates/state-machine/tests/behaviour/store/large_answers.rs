@@ -143,7 +143,21 @@ fn sorting_by_value_may_hold_only_so_much() {
     let limits = Limits { held_bytes: 100, ..Limits::NONE };
     let error = member.reader().answer_range(&by_value, limits).unwrap_err();
     assert!(matches!(error, ReadError::TooLarge(_)), "{error}");
-    assert!(member.reader().answer_range(&everything(), limits).is_ok());
+    let in_pieces = Limits { whole_bytes: 100, ..limits };
+    assert!(member.reader().answer_range(&everything(), in_pieces).is_ok());
+}
+
+#[test]
+fn an_answer_from_the_disk_reports_its_size_before_it_is_read() {
+    let mut member = member(100);
+    let within = |held_bytes| Limits { held_bytes, ..Limits::NONE };
+    let cached = member.reader().answer_range(&everything(), within(0)).unwrap();
+    member.flush_all();
+    member.reader().evict(1000);
+    let refused = member.reader().in_memory().answer_range(&everything(), within(100));
+    let Err(ReadError::TooLarge(bytes)) = refused else { panic!("{refused:?}") };
+    let read = member.reader().answer_range(&everything(), within(bytes.try_into().unwrap()));
+    assert_eq!(read.unwrap().body, cached.body);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::RecvStream;
+use h2::client::{ResponseFuture, SendRequest};
 use http::Request;
 use prost::Message;
 use retcd_api::error::Code;
@@ -46,16 +47,28 @@ fn framed(message: &impl Message) -> Bytes {
     [&[0][..], &len, &message].concat().into()
 }
 
-/// Asks for the list over a connection of its own, and reads nothing of the answer but its head.
-async fn open_list(member: &Member) -> RecvStream {
+async fn connect(member: &Member) -> SendRequest<Bytes> {
     let socket = tokio::net::TcpStream::connect(member.endpoint()).await.unwrap();
     let (sender, connection) = h2::client::handshake(socket).await.unwrap();
     tokio::spawn(connection);
+    sender
+}
+
+async fn send(
+    sender: SendRequest<Bytes>,
+    member: &Member,
+    range: &pb::RangeRequest,
+) -> ResponseFuture {
     let uri = format!("http://{}/etcdserverpb.KV/Range", member.endpoint());
     let request = Request::post(uri).header("content-type", "application/grpc").body(()).unwrap();
     let (response, mut body) = sender.ready().await.unwrap().send_request(request, false).unwrap();
-    body.send_data(framed(&list()), true).unwrap();
-    response.await.unwrap().into_body()
+    body.send_data(framed(range), true).unwrap();
+    response
+}
+
+/// Asks for the list over a connection of its own, and reads nothing of the answer but its head.
+async fn open_list(member: &Member) -> RecvStream {
+    send(connect(member).await, member, &list()).await.await.unwrap().into_body()
 }
 
 async fn read(mut body: RecvStream) -> pb::RangeResponse {
@@ -103,6 +116,32 @@ async fn clients_that_do_not_read_hold_no_list() {
     assert!(grown < 150, "30 lists of 40 MB take {grown} MB");
     assert_complete(&read(lists.pop().unwrap()).await, 0);
     client.put(put(0, 1)).await.unwrap();
+}
+
+#[tokio::test]
+async fn uncached_gets_beyond_the_memory_budget_wait_and_are_served() {
+    let flags = [
+        "--experimental-request-memory-bytes=67108864",
+        "--experimental-value-cache-bytes=1",
+        // A request may then wait for a minute, which suffices on a busy host.
+        "--election-timeout=30000",
+    ];
+    let member = Member::start(&server_binary(), &flags);
+    let config = Config { endpoints: vec![member.endpoint()], ..Config::default() };
+    let client = Client::new(&config).unwrap().with_timeout(Duration::from_secs(90));
+    write_all(&client, 0).await;
+    // The client library would repeat a refused call.
+    let (sender, mut gets) = (connect(&member).await, tokio::task::JoinSet::new());
+    for number in 0..200 {
+        let pb::PutRequest { key, value, .. } = put(number % KEYS, 0);
+        let request = pb::RangeRequest { key, ..Default::default() };
+        let response = send(sender.clone(), &member, &request).await;
+        gets.spawn(async move {
+            let answer = read(response.await.unwrap().into_body()).await;
+            assert!(answer.kvs[0].value == value, "get {number}");
+        });
+    }
+    gets.join_all().await;
 }
 
 #[tokio::test]
