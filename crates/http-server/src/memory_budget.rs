@@ -55,7 +55,7 @@ impl Use {
         Use::Snapshots,
     ];
 
-    /// Whether the memory is held until a client reads.
+    /// Whether the memory holds data for a client, as opposed to data from a client.
     fn is_output(self) -> bool {
         match self {
             Use::Answers | Use::Reads | Use::Watches | Use::Snapshots => true,
@@ -113,7 +113,7 @@ impl MemoryBudget {
     /// Publishes a sum that its owner keeps. A use is either published or reserved, never both.
     pub fn set(&self, by: Use, bytes: usize) {
         if self.held[by as usize].swap(bytes, Ordering::SeqCst) > bytes {
-            self.freed();
+            self.grant_waiting();
         }
     }
 
@@ -126,7 +126,7 @@ impl MemoryBudget {
     pub fn change(&self, by: Use, old: usize, new: usize) {
         self.held[by as usize].fetch_add(new.wrapping_sub(old), Ordering::SeqCst);
         if new < old {
-            self.freed();
+            self.grant_waiting();
         }
     }
 
@@ -192,14 +192,14 @@ impl MemoryBudget {
             self.has_waiters.store(true, Ordering::SeqCst);
             Waiter { budget: self, ticket, bytes }
         };
-        self.freed();
+        self.grant_waiting();
         timeout_at(deadline, granted).await.map_err(|_| refusal())?.map_err(|_| refusal())?;
         let bytes = std::mem::take(&mut waiter.bytes);
         Ok(Reservation { budget: Arc::clone(self), by: Use::Reads, bytes })
     }
 
     /// Passes free memory to the waiting reads.
-    fn freed(&self) {
+    fn grant_waiting(&self) {
         if !self.has_waiters.load(Ordering::SeqCst) {
             return;
         }
@@ -241,7 +241,7 @@ impl Drop for Waiter<'_> {
             self.budget.change(Use::Reads, self.bytes, 0);
         } else {
             // A smaller read may now be the first.
-            self.budget.freed();
+            self.budget.grant_waiting();
         }
     }
 }

@@ -89,21 +89,21 @@ impl LargeAnswers {
     where
         F: Fn(&Reader, Limits) -> Result<mvcc::Answer, ReadError> + Send + Sync + 'static,
     {
-        let (memory, limit) = (self.local.memory(), self.disk_reads.timeout());
+        let (memory, time_limit) = (self.local.memory(), self.disk_reads.timeout());
         let mut deadline = None;
         loop {
             let mut held = None;
             if needed > SMALL_BYTES {
-                let deadline = *deadline.get_or_insert_with(|| Instant::now() + limit);
+                let deadline = *deadline.get_or_insert_with(|| Instant::now() + time_limit);
                 held = Some(memory.wait_for_read(needed, deadline).await?);
             }
             let (read, reader, limits) = (read.clone(), reader.clone(), self.limits(needed));
             // The work owns the reservation, because it continues if the call is cancelled.
             let work = move || (read(&reader, limits), held);
             let (result, held) = if keys <= LONG_STORED_KEYS {
-                self.disk_reads.run(limit, work).await?
+                self.disk_reads.run(time_limit, work).await?
             } else if keys <= LONG_KEYS {
-                let work = timeout(limit, spawn(&self.disk_permits, work));
+                let work = timeout(time_limit, spawn(&self.disk_permits, work));
                 work.await.map_err(|_| RpcError::Timeout)??
             } else {
                 spawn(&self.permits, work).await?

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Beside a wait of this length, the switch to another thread costs nothing.
+/// A read that takes this long costs much more than a switch to another thread.
 const SLOW: Duration = Duration::from_millis(1);
 /// How long the disk counts as slow after a slow read.
 const PERIOD_MS: u64 = 1000;
