@@ -53,6 +53,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has reached 80% of its quota"}
+      - alert: EtcdMemoryNearlyFull
+        expr: retcd_memory_used_bytes{job="etcd",share=~"index|process"} / retcd_memory_limit_bytes > 0.85
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The {{ $labels.share }} of {{ $labels.instance }} has reached 85% of its memory"}
       - alert: EtcdBackupLagging
         expr: retcd_backup_lag_seconds{job="etcd"} > 60
         for: 1m

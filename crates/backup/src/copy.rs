@@ -28,8 +28,6 @@ use crate::{Error, Keys, Manifest, Store};
 pub(crate) const COMPLETE: &str = "complete";
 /// Written before a copy, so that the database is not read for a store that refuses it.
 pub(crate) const PROBE: &str = "probe";
-/// A part before it is compressed. A few of them are in memory.
-const PART_BYTES: usize = 8 << 20;
 /// How long a copy waits for the log. If the log cannot be written, the copy is needed all the more.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -87,24 +85,25 @@ pub(crate) async fn probe(
 }
 
 /// Writes a copy, and removes its parts if it fails. `logged_index` is the last entry in the
-/// backup's log. Dropping its sender cancels the copy.
+/// backup's log. Dropping its sender cancels the copy. `source` has the database, and the size of a
+/// part before it is compressed.
 pub(crate) async fn write(
     store: &Store,
     keys: Option<&Keys>,
     history: HistoryName,
-    snapshot: Snapshot,
+    source: (Snapshot, usize),
     time_ms: i64,
     end: &CopyEnd,
     logged_index: &watch::Receiver<u64>,
 ) -> Result<CopyName, Error> {
-    let Snapshot { index, term, revision, .. } = snapshot;
+    let Snapshot { index, term, revision, .. } = source.0;
     let name = CopyName { index, term, revision, time_ms };
     let dir = format!("{history}/copies/{name}");
     if is_complete(store, history, &name).await? {
         // The same state at the same time. What is removed below must not be this one.
         return Ok(name);
     }
-    let written = write_parts(store, keys, history, &dir, snapshot, end, logged_index).await;
+    let written = write_parts(store, keys, history, &dir, source, end, logged_index).await;
     if written.is_err()
         && let Err(error) = remove(store, &dir).await
     {
@@ -124,7 +123,7 @@ async fn write_parts(
     keys: Option<&Keys>,
     history: HistoryName,
     dir: &str,
-    mut snapshot: Snapshot,
+    (mut snapshot, part_bytes): (Snapshot, usize),
     end: &CopyEnd,
     logged_index: &watch::Receiver<u64>,
 ) -> Result<(), Error> {
@@ -141,10 +140,10 @@ async fn write_parts(
         store.put(&format!("{dir}/{object}"), sealed).await
     };
     let mut parts = 0;
-    let mut content = Vec::with_capacity(PART_BYTES + (1 << 20));
+    let mut content = Vec::with_capacity(part_bytes + (1 << 20));
     while let Some(chunk) = snapshot.file.next().await {
         content.extend(chunk.map_err(|error| Error::Source(error.to_string()))?);
-        if content.len() >= PART_BYTES {
+        if content.len() >= part_bytes {
             put(parts, &part_name(parts), &content).await?;
             parts += 1;
             content.clear();

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use crate::clock::ConfirmedTime;
 use crate::names::Position;
 
-/// Entries that wait. When a store is away for longer, the oldest are dropped, and the backup goes on with a new copy of the database.
+/// The default limit of the entries that wait. Beyond it the oldest are dropped, and the backup goes
+/// on with a new copy of the database.
 const BYTES_MAX: usize = 64 << 20;
 /// How exactly it is known when an entry was applied, at first, and later in parts of its age.
 const TIME_STEP: Duration = Duration::from_millis(100);
@@ -53,6 +54,7 @@ struct Entries {
     before_revision: Option<i64>,
     batches: VecDeque<Batch>,
     bytes: usize,
+    bytes_max: usize,
     logged_before_start: u64,
     /// What the store has.
     stored: Position,
@@ -79,6 +81,7 @@ impl Tail {
             before_revision: Some(revision),
             batches: VecDeque::new(),
             bytes: 0,
+            bytes_max: BYTES_MAX,
             logged_before_start: 0,
             stored: Position::default(),
             times: VecDeque::new(),
@@ -89,6 +92,27 @@ impl Tail {
     /// Sets the last entry that the member's log had at its start.
     pub fn set_logged_before_start(&self, index: u64) {
         self.0.lock().logged_before_start = index;
+    }
+
+    /// Limits the memory of the entries that wait, from the next push on.
+    pub fn resize(&self, bytes_max: usize) {
+        self.0.lock().bytes_max = bytes_max;
+    }
+
+    /// The memory of the entries that wait.
+    pub fn bytes(&self) -> usize {
+        self.0.lock().bytes
+    }
+
+    /// Whether the entries should be stored ahead of time, so that none has to be dropped.
+    pub(crate) fn is_filling_up(&self) -> bool {
+        let tail = self.0.lock();
+        tail.bytes > tail.bytes_max / 8
+    }
+
+    /// The size of an object before it is compressed. A few objects are in memory at a time.
+    pub(crate) fn object_bytes(&self) -> usize {
+        (self.0.lock().bytes_max / 8).max(1 << 20)
     }
 
     /// Adds entries that were applied together.
@@ -106,6 +130,7 @@ impl Tail {
                 before_revision: None,
                 batches: VecDeque::new(),
                 bytes: 0,
+                bytes_max: tail.bytes_max,
                 logged_before_start: tail.logged_before_start,
                 stored: tail.stored,
                 times: std::mem::take(&mut tail.times),
@@ -116,7 +141,7 @@ impl Tail {
         tail.bytes += bytes_of(entries);
         let is_late = first.index <= tail.logged_before_start;
         tail.batches.push_back(Batch { time_ms, revision, entries: entries.to_vec(), is_late });
-        while tail.bytes > BYTES_MAX && tail.batches.len() > 1 {
+        while tail.bytes > tail.bytes_max && tail.batches.len() > 1 {
             tail.drop_first();
         }
     }

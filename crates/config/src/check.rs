@@ -16,6 +16,7 @@ use super::member_config::{
     AutoCompaction, Backup, Config, Discovery, DistributedTracing, Keepalive, Registry,
     RegistryEndpoint, User,
 };
+use super::memory_plan::LIMIT_BYTES_MIN;
 use super::settings::Settings;
 use super::tls;
 use super::value::is_negative_duration;
@@ -192,6 +193,7 @@ pub(super) fn check(
         self_heal: settings.bool("self-heal"),
         compress_values: settings.bool("compress-values"),
         console: console(&settings)?,
+        memory_limit_bytes: memory_limit_bytes(&settings)?,
         value_cache_bytes: settings.uint("experimental-value-cache-bytes"),
         request_memory_bytes: settings.uint("experimental-request-memory-bytes"),
         client_threads: settings.uint("experimental-client-threads"),
@@ -283,6 +285,13 @@ fn console(settings: &Settings) -> Result<console::Settings, Error> {
     };
     let (cluster, member) = (settings.text("console-name"), settings.text("name"));
     Ok(console::Settings { mode, cluster, member, color, is_etcdctl: false })
+}
+
+fn memory_limit_bytes(settings: &Settings) -> Result<u64, Error> {
+    match settings.uint("memory-limit-bytes") {
+        bytes @ 1..LIMIT_BYTES_MIN => Err(Error::MemoryLimit(bytes)),
+        bytes => Ok(bytes),
+    }
 }
 
 fn backup(settings: &Settings) -> Option<Backup> {

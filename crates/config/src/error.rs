@@ -119,6 +119,8 @@ pub enum Error {
         "--console-color {0:?} is not red, orange, yellow, green, blue, purple, gray or #rrggbb"
     )]
     ConsoleColor(String),
+    #[error("--memory-limit-bytes is {0}, but must be 0 or at least 67108864 (64 MiB)")]
+    MemoryLimit(u64),
     #[error("error parsing CompactionRetention: invalid value {0:?}")]
     CompactionRetention(String),
     #[error("--logger=capnslog is removed in v3.5")]

@@ -196,8 +196,9 @@ pub static FLAGS: &[Flag] = &[
     flag("console", "read", OneOf(&["off", "read", "edit"]), Own, "console", "web console at /console/: off, read, or edit, which allows changes"),
     flag("console-name", "", Text, Own, "console-name", "name of the cluster in the console's header; empty = the cluster ID"),
     flag("console-color", "", Text, Own, "console-color", "color of the console's header: red, orange, yellow, green, blue, purple, gray, or #rrggbb"),
-    flag("experimental-value-cache-bytes", "0", Uint, Own, "experimental-value-cache-bytes", "size of the cache of current values, which prefers recently read ones; 0 = 128 MiB or a quarter of the host's RAM, 1 = as small as possible"),
-    flag("experimental-request-memory-bytes", "0", Uint, Own, "experimental-request-memory-bytes", "memory budget for requests: responses, queued and unwritten changes, watch events; 0 = an eighth of the host's RAM"),
+    flag("memory-limit-bytes", "0", Uint, Own, "memory-limit-bytes", "memory that the member may use, at least 64 MiB; 0 = the limit of its container, or the host's RAM"),
+    flag("experimental-value-cache-bytes", "0", Uint, Own, "experimental-value-cache-bytes", "size of the cache of current values, which prefers recently read ones; 0 = up to 128 MiB, as the memory limit allows, 1 = as small as possible"),
+    flag("experimental-request-memory-bytes", "0", Uint, Own, "experimental-request-memory-bytes", "memory budget for requests: responses, queued and unwritten changes, watch events; 0 = a share of the memory limit"),
     flag("experimental-client-threads", "0", Uint, Own, "experimental-client-threads", "threads that serve clients; 0 = one per core, minus one with four or more cores, at most 16"),
 ];
 

@@ -37,11 +37,12 @@ fn mem_total(meminfo: &str) -> Option<u64> {
     Some(kibibytes * 1024)
 }
 
-/// How much RAM requests may hold: what is configured or, for 0, an eighth of what this process may use.
-pub fn request_memory_bytes(configured: u64) -> usize {
-    const LEAST: u64 = 64 << 20;
-    let bytes = if configured == 0 { memory_bytes() / 8 } else { configured };
-    usize::try_from(bytes.max(LEAST)).unwrap_or(usize::MAX)
+/// The resident anonymous memory of this process, which the kernel cannot reclaim.
+pub fn anonymous_bytes() -> Option<u64> {
+    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let mut pages = statm.split(' ').skip(1).map(|number| number.parse::<u64>().ok());
+    let (resident, shared) = (pages.next()??, pages.next()??);
+    Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
 }
 
 pub(super) fn cores() -> usize {

@@ -30,6 +30,7 @@ mod joining;
 mod load;
 pub mod logging;
 mod member_config;
+mod memory_plan;
 mod protection;
 mod secrets;
 mod security;
@@ -52,6 +53,7 @@ pub use member_config::{
     AutoCompaction, Backup, Config, Discovery, DistributedTracing, Keepalive, Registry,
     RegistryEndpoint, User,
 };
+pub use memory_plan::{IndexLimits, MemoryPlan, MemorySettings, MemoryUse};
 pub use protection::{AccessLog, Encryption};
 pub use retcd_net::InitialCluster;
 pub use secrets::{shown_arguments, without_secrets};

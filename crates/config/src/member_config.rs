@@ -11,6 +11,7 @@ use super::error::Error;
 use super::feature_gates::FeatureGates;
 use super::host;
 use super::joining::Joining;
+use super::memory_plan::MemorySettings;
 use super::protection::{AccessLog, Encryption};
 use super::security::Security;
 use super::settings::Settings;
@@ -145,9 +146,9 @@ pub struct Config {
     /// The pages under `/console/`.
     pub console: crate::console::Settings,
 
-    /// RAM for current values; see [`Config::value_cache_bytes`].
+    /// See [`Config::memory`].
+    pub(super) memory_limit_bytes: u64,
     pub(super) value_cache_bytes: u64,
-    /// See [`Config::request_memory_bytes`].
     pub(super) request_memory_bytes: u64,
     /// See [`Config::client_threads`].
     pub(super) client_threads: u64,
@@ -313,23 +314,14 @@ impl Config {
         self.data_dir.join(if self.is_arbiter { "arbiter" } else { "member" })
     }
 
-    /// How much RAM current values may take. By default 128 MiB, or a quarter of a small machine: the system's page
-    /// cache has the others.
-    pub fn value_cache_bytes(&self) -> u64 {
-        self.value_cache_bytes_within(host::memory_bytes())
-    }
-
-    /// As [`value_cache_bytes`](Self::value_cache_bytes), for a process that may use so much RAM.
-    pub fn value_cache_bytes_within(&self, memory_bytes: u64) -> u64 {
-        match self.value_cache_bytes {
-            0 => (memory_bytes / 4).min(128 << 20),
-            bytes => bytes,
+    /// The settings from which the member's memory is planned.
+    pub fn memory(&self) -> MemorySettings {
+        MemorySettings {
+            limit_bytes: self.memory_limit_bytes,
+            cache_bytes: self.value_cache_bytes,
+            request_bytes: self.request_memory_bytes,
+            message_bytes: self.max_receive_bytes() as u64,
         }
-    }
-
-    /// How much RAM requests may make this member hold: an eighth of what this process may use by default.
-    pub fn request_memory_bytes(&self) -> usize {
-        host::request_memory_bytes(self.request_memory_bytes)
     }
 
     /// Threads that serve clients: one per core, but from four cores up one core is left for consensus and disk.

@@ -75,7 +75,7 @@ fn defaults_of_a_member() {
     assert_eq!(config.auto_compaction, AutoCompaction::Off);
     assert_eq!(config.feature_gates, FeatureGates::default());
     assert!(config.pre_vote && config.enable_grpc_gateway && !config.unsafe_no_fsync);
-    assert!(config.client_threads() >= 1 && config.value_cache_bytes() > 1);
+    assert!(config.client_threads() >= 1 && config.memory().initial_plan().cache_bytes > 1);
     config.check_first_start().unwrap();
     assert_eq!(
         config.warnings,
@@ -185,7 +185,7 @@ fn typical_flags_of_a_single_member() {
     assert_eq!(config.initial_cluster_token, "t");
     assert_eq!(config.quota_backend_bytes, None);
     assert_eq!(config.keepalive.interval, None);
-    assert_eq!((config.client_threads(), config.value_cache_bytes()), (3, 1));
+    assert_eq!((config.client_threads(), config.memory().cache_bytes), (3, 1));
     assert_eq!(config.watch_progress_notify_interval, Duration::from_millis(100));
     assert!(config.unsafe_no_fsync && config.extensive_metrics);
     assert_eq!(config.log.level, logging::Level::Debug);

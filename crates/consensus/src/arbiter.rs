@@ -24,10 +24,6 @@ use crate::{Role, convert};
 
 /// An arbiter steps down after this many election timeouts in which no follower makes progress.
 const IDLE_TIMEOUTS_MAX: usize = 3;
-/// An arbiter lags if its unacknowledged entries exceed this size.
-const BACKLOG_BYTES_MAX: u64 = 1 << 20;
-/// Maximum number of in-flight appends to an arbiter that lags. Each takes up to a megabyte of the arbiter's memory.
-const INFLIGHT_MAX: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Arbiter {
@@ -137,14 +133,6 @@ impl Node {
             // Round robin, because a member may be unable to campaign.
             arbiter.transfers += 1;
             self.library.transfer_leader(ready[arbiter.transfers % ready.len()]);
-        }
-    }
-
-    /// Bounds the memory of arbiters. Small appends are not limited, because a commit may depend on an arbiter's response.
-    pub(crate) fn limit_appends_to_arbiters(&mut self) {
-        for &id in &self.arbiters {
-            let lags = self.library.backlog_bytes(id).is_none_or(|bytes| bytes > BACKLOG_BYTES_MAX);
-            self.library.limit_inflight(id, if lags { INFLIGHT_MAX } else { usize::MAX });
         }
     }
 

@@ -116,6 +116,7 @@ impl Node {
     pub(crate) fn note_messages(&mut self) {
         if self.is_leader() {
             self.notices.note(self.library.outbox());
+            self.count_appends();
         }
     }
 }

@@ -27,8 +27,7 @@ pub struct Config {
     pub check_quorum: bool,
     /// Maximum bytes of entries in one append; a larger entry is sent alone.
     pub max_message_bytes: u64,
-    /// Maximum number of in-flight appends per peer. They stay in memory until the peer reads them, so
-    /// a peer with a large backlog gets fewer.
+    /// Maximum number of in-flight appends per peer. [`Memory`](crate::Memory) limits their size.
     pub max_inflight: usize,
     /// Payload bytes a leader accepts beyond what is committed; `u64::MAX` for no limit.
     pub max_uncommitted_bytes: u64,

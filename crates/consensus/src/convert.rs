@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | change: update a member | 2 | none: nothing changes for Raft |
 //! | change: add a learner | 3 | 2 |
-//! | message fields 13 and 14 | `vote`, `responses`: local to a Go process | request snapshot, priority: unused here |
+//! | message fields 13 and 14 | `vote`, `responses`: local to a Go process | request snapshot, priority: unused here; see `extensions` for `vote` |
 //! | message fields 15 and 16 | none | commit term, priority: never sent |
 //! | message types 19 to 23 | storage threads, forget leader: local to a Go process | none |
 //!

@@ -15,7 +15,8 @@
 //! | | `commit` | the follower's commit index, as far as its log is durable |
 //! | | `logTerm` | the first entry in an arbiter's log |
 //! | | `reject` | the follower's files are damaged |
-//! | 7001, from an observer to its source | `index`, `commit`, `reject` | the fields of [`Subscribe`] |
+//! | `MsgAppResp`, `MsgHeartbeat`, `MsgHeartbeatResp` | `vote` | the sender's [`MemoryState`] |
+//! | 7001, from an observer to its source | `index`, `commit`, `reject`, `vote` | the fields of [`Subscribe`] |
 //! | 7002, from a source to its observer | those of `MsgApp` | committed entries; with `reject`, the source cannot serve |
 
 use bytes::Bytes;
@@ -102,6 +103,30 @@ impl FollowerState {
     }
 }
 
+/// The lower half of `vote` has the credit plus 1, and the upper half the limit in MiB. 0 is none.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MemoryState {
+    /// The bytes of entries that the receiver may send: see [`flow_control`](crate::flow_control).
+    pub(crate) credit: Option<u64>,
+    /// In bytes: a follower's memory limit, or in a heartbeat the lowest among the voters.
+    pub(crate) limit: Option<u64>,
+}
+
+const HALF_MAX: u64 = u32::MAX as u64;
+
+impl MemoryState {
+    pub(crate) fn write(self, message: &mut raftpb::Message) {
+        let credit = self.credit.map_or(0, |bytes| bytes.saturating_add(1).min(HALF_MAX));
+        let limit = self.limit.map_or(0, |bytes| (bytes >> 20).clamp(1, HALF_MAX));
+        message.vote = limit << 32 | credit;
+    }
+
+    pub(crate) fn read(message: &raftpb::Message) -> Self {
+        let limit = Some(message.vote >> 32 << 20).filter(|bytes| *bytes != 0);
+        MemoryState { credit: (message.vote & HALF_MAX).checked_sub(1), limit }
+    }
+}
+
 /// An observer's request for the entries after its commit index.
 #[derive(Clone, Copy)]
 pub(crate) struct Subscribe {
@@ -109,17 +134,22 @@ pub(crate) struct Subscribe {
     pub(crate) wants_answer: bool,
     /// Entries were lost, so the source must send them again.
     pub(crate) has_gap: bool,
+    pub(crate) credit: Option<u64>,
 }
 
 impl Subscribe {
     pub(crate) fn message(self, header: raftpb::Message) -> raftpb::Message {
         let (index, commit) = (self.after, self.wants_answer.into());
-        raftpb::Message { r#type: SUBSCRIBE, index, commit, reject: self.has_gap, ..header }
+        let mut message =
+            raftpb::Message { r#type: SUBSCRIBE, index, commit, reject: self.has_gap, ..header };
+        MemoryState { credit: self.credit, limit: None }.write(&mut message);
+        message
     }
 
     pub(crate) fn read(message: &raftpb::Message) -> Option<Self> {
         let (after, wants_answer, has_gap) = (message.index, message.commit != 0, message.reject);
-        (message.r#type == SUBSCRIBE).then_some(Subscribe { after, wants_answer, has_gap })
+        let credit = MemoryState::read(message).credit;
+        (message.r#type == SUBSCRIBE).then_some(Subscribe { after, wants_answer, has_gap, credit })
     }
 }
 

@@ -66,7 +66,7 @@ impl Node {
     }
 
     /// The approximate size of the entries that no output has taken yet.
-    pub fn untaken_bytes(&self) -> usize {
+    pub(crate) fn untaken_bytes(&self) -> usize {
         self.library.0.raft.raft_log.unstable.entries_size
     }
 
@@ -239,6 +239,28 @@ impl Library {
     /// temporarily unavailable, the library sends nothing and leaves the progress unchanged.
     pub(crate) fn send_append(&mut self, to: u64) {
         self.0.raft.send_append(to);
+    }
+
+    /// Sends an append without entries that follows those in flight. The library sends none to a
+    /// paused member.
+    pub(crate) fn send_empty_append(&mut self, to: u64) {
+        let raft = &self.0.raft;
+        let progress = raft.prs().get(to).filter(|it| it.state == ProgressState::Replicate);
+        let Some(index) = progress.map(|progress| progress.next_idx - 1) else { return };
+        let mut append = Message {
+            msg_type: eraftpb::MessageType::MsgAppend,
+            from: raft.id,
+            to,
+            term: raft.term,
+            commit: raft.raft_log.committed,
+            ..Message::default()
+        };
+        match raft.raft_log.term(index) {
+            Ok(term) if term != 0 => (append.index, append.log_term) = (index, term),
+            // The log is compacted beyond these entries, so the member needs a snapshot.
+            Ok(_) | Err(_) => return self.report_unreachable(to),
+        }
+        self.outbox().push(append);
     }
 
     /// The approximate size of the entries that a member has not acknowledged; `None` if some of them are compacted.

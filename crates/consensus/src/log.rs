@@ -23,7 +23,7 @@ use retcd_api::raftpb;
 use crate::convert;
 
 /// Approximate size of an encoded entry without its payload: tags, type, term, index, length.
-const ENTRY_OVERHEAD_BYTES: u64 = 16;
+pub(crate) const ENTRY_OVERHEAD_BYTES: u64 = 16;
 
 pub(crate) struct Log {
     /// The last entry that is not in the log: that of the snapshot, or the last dropped one.

@@ -22,10 +22,12 @@ use retcd_mutants::{Mutant, checks_invariants, is_on};
 use crate::arbiter::Arbiter;
 use crate::commit_notices::{CommitNotices, Confirmed};
 use crate::early_apply::CommittedOutput;
-use crate::extensions::{self, FollowerState, Subscribe};
+use crate::extensions::{self, FollowerState, MemoryState, Subscribe};
+use crate::flow_control::FlowControl;
 use crate::forwarding::Forwarding;
 use crate::journal::{Call, Journal};
 use crate::library::Library;
+use crate::memory_limits::MemoryLimits;
 use crate::priority::Priorities;
 use crate::random::Random;
 use crate::relay::Relay;
@@ -50,6 +52,8 @@ pub struct Node {
     /// See [`set_turns_are_prompt`](Node::set_turns_are_prompt).
     turns_are_prompt: bool,
     pub(crate) forwarding: Forwarding,
+    pub(crate) flow: FlowControl,
+    pub(crate) limits: MemoryLimits,
     pub(crate) relay: Relay,
     /// `None` unless this member is an arbiter.
     pub(crate) arbiter: Option<Arbiter>,
@@ -132,6 +136,8 @@ impl Node {
             has_watchers: false,
             turns_are_prompt: false,
             forwarding: Forwarding::default(),
+            flow: FlowControl::default(),
+            limits: MemoryLimits::default(),
             relay: Relay::new(config),
             arbiter: config.is_arbiter.then(Arbiter::default),
             never_campaigns: false,
@@ -168,7 +174,8 @@ impl Node {
         self.tick_arbiter();
         self.tick_priority();
         self.tick_lag();
-        self.limit_large_appends();
+        self.limits.tick(self.election_ticks);
+        self.probe_full_windows();
         if self.is_election_due() && !self.may_campaign() {
             if self.never_campaigns {
                 // Let the timeout expire: until then the member refuses to vote.
@@ -200,9 +207,11 @@ impl Node {
         if extensions::is_relayed(&message) {
             return self.step_relayed(message);
         }
+        let memory = MemoryState::read(&message);
         let mut message = convert::message_to_raft(message)?;
         check::message(&message, self.id())?;
         self.check_position(&mut message)?;
+        self.note_memory(&message, memory);
         let from = message.from;
         let mut result = Ok(());
         match message.msg_type {
@@ -310,8 +319,8 @@ impl Node {
         self.note_messages();
         let (mut output, messages) = self.library.take_output();
         let (at_once, later) = self.split(messages);
-        output.messages = at_once.into_iter().map(convert::message_from_raft).collect();
-        output.messages_after_persist = later.into_iter().map(convert::message_from_raft).collect();
+        output.messages = at_once.into_iter().map(|it| self.outgoing(it)).collect();
+        output.messages_after_persist = later.into_iter().map(|it| self.outgoing(it)).collect();
         self.track(&output);
         let before = self.committed_output.to_caller;
         self.drop_repeated(&mut output.committed);
@@ -342,7 +351,7 @@ impl Node {
         let (at_once, later) = self.split(messages);
         *self.library.outbox() = later;
         self.write_journal();
-        relayed.extend(at_once.into_iter().map(convert::message_from_raft));
+        relayed.extend(at_once.into_iter().map(|it| self.outgoing(it)));
         relayed
     }
 
@@ -603,13 +612,14 @@ impl Node {
             self.last_state = now;
             self.notices = CommitNotices::default();
             self.relay.leader_changed();
+            self.flow.leader_changed();
             self.reports.followers.clear();
             // The senders treat dropped proposals like lost messages.
             self.drop_forwarded();
         }
         self.library.set_election_timeout(self.election_timeout);
         self.start_waiting_reads();
-        self.limit_appends_to_arbiters();
+        self.limit_appends();
         self.hand_over();
         self.check_invariants();
         self.write_journal();

@@ -210,7 +210,7 @@ impl Life {
             stop: self.stop.clone(),
             halt: self.halt.child_token(),
             restarts,
-            shares_descriptors: true,
+            is_embedded: true,
         };
         let config = config.clone();
         let thread =

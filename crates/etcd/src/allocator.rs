@@ -66,9 +66,33 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+/// `mi_option_purge_delay`, in milliseconds.
+#[cfg(target_os = "linux")]
+const PURGE_DELAY: libc::c_int = 15;
+
+/// Whether freed pages go back to the kernel almost at once, or after mimalloc's default of a second.
+#[cfg(target_os = "linux")]
+pub(crate) fn purge_eagerly(is_eager: bool) {
+    unsafe extern "C" {
+        fn mi_option_set(option: libc::c_int, value: libc::c_long);
+    }
+    // SAFETY: this stores one word. A thread that reads the old value only purges at another time.
+    unsafe { mi_option_set(PURGE_DELAY, if is_eager { 10 } else { 1000 }) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_number_of_the_purge_delay_matches_the_library() {
+        unsafe extern "C" {
+            fn mi_option_get(option: libc::c_int) -> libc::c_long;
+        }
+        // SAFETY: it only reads the option. No other option has this default.
+        assert_eq!(unsafe { mi_option_get(PURGE_DELAY) }, 1000);
+    }
 
     #[test]
     fn blocks_are_aligned_and_keep_their_content() {

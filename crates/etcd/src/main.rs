@@ -4,7 +4,7 @@ mod allocator;
 mod gateway;
 mod grpc_proxy;
 #[cfg(target_os = "linux")]
-mod huge_pages;
+mod heap_tuning;
 #[cfg(test)]
 mod manual;
 mod member;
@@ -66,7 +66,7 @@ fn run(config: Config) -> ExitCode {
     if config.is_arbiter {
         small_memory::prefer(&config);
     } else {
-        huge_pages::defer(config.client_threads());
+        heap_tuning::start(&config);
     }
     if let Err(error) = logging::install(&config.log) {
         log_with_defaults();

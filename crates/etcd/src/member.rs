@@ -47,8 +47,8 @@ pub(crate) fn run(config: Config) -> Result<(), Error> {
     let stop = request.token();
     let (supervisor, halt) = (Arc::new(process), CancellationToken::new());
     let (files, restarts) = (Files::default(), restart::consecutive());
-    let shares_descriptors = false;
-    let host = Host { listeners, files, supervisor, stop, halt, restarts, shares_descriptors };
+    let is_embedded = false;
+    let host = Host { listeners, files, supervisor, stop, halt, restarts, is_embedded };
     server::run(&config, host)?;
     request.exit();
     Ok(())

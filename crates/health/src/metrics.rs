@@ -35,6 +35,13 @@ impl Metrics {
         self.sum(name).map(|sum| sum as i64)
     }
 
+    /// The sample with this value of a label, rounded towards zero.
+    #[expect(clippy::cast_possible_truncation, reason = "the conversion saturates")]
+    pub(crate) fn integer_with(&self, name: &str, label: &str, value: &str) -> Option<i64> {
+        let sample = self.named(name).find(|sample| sample.label(label) == Some(value))?;
+        Some(sample.value as i64)
+    }
+
     /// The values of a label in the samples that are above 0.
     pub fn active(&self, name: &str, label: &str) -> impl Iterator<Item = &str> {
         self.named(name)

@@ -25,8 +25,9 @@ const TRANSIENT: [&str; 8] = [
 
 /// The findings that a restart does not make worse, and that may need one. All others forbid it.
 const HARMLESS_TO_RESTARTS: &str = "backup-stale ca-not-loaded certificate-expiring clock-skew \
-    compaction-missing downgrade-pending fragmented member-not-started mixed-versions \
-    peer-port-open quota-nearly-full rollback-closed slow-disk slow-link two-voters version-not-held";
+    compaction-missing downgrade-pending fragmented member-not-started memory-nearly-full \
+    mixed-versions peer-port-open quota-nearly-full rollback-closed slow-disk slow-link \
+    two-voters version-not-held";
 
 #[derive(Debug)]
 pub struct Report {

@@ -16,8 +16,8 @@ const WITH_VALUE: &str = "allow-legacy-access \
     experimental-corrupt-check-time experimental-initial-corrupt-check experimental-request-memory-bytes \
     experimental-value-cache-bytes feature-gates force-new-cluster grpc-keepalive-interval grpc-keepalive-min-time \
     grpc-keepalive-timeout heartbeat-interval hold-cluster-version initial-cluster-state initial-election-tick-advance \
-    leader-priority log-level max-concurrent-streams max-learners max-request-bytes max-snapshots max-txn-ops max-wals metrics \
-    observer peer-auto-tls peer-client-cert-auth pre-vote quota-backend-bytes raft-read-timeout raft-write-timeout replace-after \
+    leader-priority log-level max-concurrent-streams max-learners max-request-bytes max-snapshots max-txn-ops max-wals \
+    memory-limit-bytes metrics observer peer-auto-tls peer-client-cert-auth pre-vote quota-backend-bytes raft-read-timeout raft-write-timeout replace-after \
     self-heal shadow snapshot-catchup-entries snapshot-count strict-reconfig-check tls-max-version tls-min-version \
     unsafe-no-fsync watch-progress-notify-interval";
 

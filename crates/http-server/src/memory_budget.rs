@@ -9,9 +9,10 @@
 //! Requests and proposals always have half of the budget, however much slow readers hold. So the
 //! total can reach one and a half times the budget.
 //!
-//! A read from the disk [waits](MemoryBudget::wait_for_read) for its memory. The thread that frees
-//! memory makes the reservations of the waiting reads, in order. Together they get a quarter of the
-//! budget, so a disk that hangs leaves memory for answers from the cache.
+//! A read from the disk and a large request [wait](MemoryBudget::wait_for) for their memory, in a
+//! queue each. The thread that frees memory makes the reservations of the waiters, in order. Reads
+//! together get a quarter of the budget, so a disk that hangs leaves memory for answers from the
+//! cache. A request counts twice from the start, so that its proposal cannot lack memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 pub const SMALL_BYTES: usize = 16 << 10;
 
 /// What memory is held for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
     /// Answers that clients have not taken yet.
     Answers,
@@ -34,6 +35,8 @@ pub enum Use {
     Reads,
     /// Messages of clients that are being received, or served.
     Requests,
+    /// The first bytes of large messages that wait for their memory.
+    Waiting,
     /// Requests on their way into the log, until they are applied.
     Proposals,
     /// Applied changes that are not in the database yet.
@@ -45,10 +48,11 @@ pub enum Use {
 }
 
 impl Use {
-    pub const ALL: [Use; 7] = [
+    pub const ALL: [Use; 8] = [
         Use::Answers,
         Use::Reads,
         Use::Requests,
+        Use::Waiting,
         Use::Proposals,
         Use::Unwritten,
         Use::Watches,
@@ -59,7 +63,7 @@ impl Use {
     fn is_output(self) -> bool {
         match self {
             Use::Answers | Use::Reads | Use::Watches | Use::Snapshots => true,
-            Use::Requests | Use::Proposals | Use::Unwritten => false,
+            Use::Requests | Use::Waiting | Use::Proposals | Use::Unwritten => false,
         }
     }
 
@@ -69,6 +73,7 @@ impl Use {
             Use::Answers => "answers",
             Use::Reads => "reads",
             Use::Requests => "requests",
+            Use::Waiting => "waiting",
             Use::Proposals => "proposals",
             Use::Unwritten => "unwritten",
             Use::Watches => "watches",
@@ -80,7 +85,8 @@ impl Use {
 /// The sums of what is held, and their common limit.
 #[derive(Debug)]
 pub struct MemoryBudget {
-    limit: usize,
+    limit: AtomicUsize,
+    is_exhausted: AtomicBool,
     held: [AtomicUsize; Use::ALL.len()],
     queue: Mutex<Queue>,
     /// This flag and `held` are sequentially consistent: either the thread that frees memory sees
@@ -88,22 +94,49 @@ pub struct MemoryBudget {
     has_waiters: AtomicBool,
 }
 
-/// The reads that wait for memory.
+/// The work that waits for memory.
 #[derive(Debug, Default)]
 struct Queue {
     next_ticket: u64,
-    /// By ticket. The memory belongs to the waiter as soon as its entry is removed.
-    waiters: BTreeMap<u64, (usize, oneshot::Sender<()>)>,
+    /// By use and ticket. The memory belongs to the waiter as soon as its entry is removed.
+    waiters: BTreeMap<(Use, u64), (usize, oneshot::Sender<()>)>,
 }
 
 impl MemoryBudget {
     pub fn new(limit: usize) -> Self {
-        let (queue, has_waiters) = Default::default();
-        MemoryBudget { limit, held: Default::default(), queue, has_waiters }
+        let (is_exhausted, held, queue, has_waiters) = Default::default();
+        MemoryBudget { limit: limit.into(), is_exhausted, held, queue, has_waiters }
     }
 
     pub fn limit(&self) -> usize {
-        self.limit
+        self.limit.load(Ordering::SeqCst)
+    }
+
+    /// Changes the limit. Existing reservations stay valid.
+    pub fn resize(&self, limit: usize, is_exhausted: bool) {
+        if self.is_exhausted() != is_exhausted {
+            self.is_exhausted.store(is_exhausted, Ordering::Relaxed);
+        }
+        if self.limit() != limit {
+            self.limit.store(limit, Ordering::SeqCst);
+            self.grant_waiting();
+        }
+    }
+
+    /// Whether the process is about to reach its own limit. Connections and watchers take memory
+    /// outside this budget, so new ones must wait.
+    pub fn is_exhausted(&self) -> bool {
+        self.is_exhausted.load(Ordering::Relaxed)
+    }
+
+    /// The sum of all uses.
+    pub fn total(&self) -> usize {
+        Use::ALL.into_iter().map(|by| self.held(by)).fold(0, usize::saturating_add)
+    }
+
+    /// The unwritten changes at which a follower stops asking for entries.
+    pub fn unwritten_bytes_max(&self) -> usize {
+        self.limit() / 4 * 3
     }
 
     pub fn held(&self, by: Use) -> usize {
@@ -119,7 +152,7 @@ impl MemoryBudget {
 
     /// What a single request may hold at most.
     pub fn largest_request(&self) -> usize {
-        self.limit / 4
+        self.limit() / 4
     }
 
     /// Publishes one of several sums under the same use: it was `old` before.
@@ -132,7 +165,7 @@ impl MemoryBudget {
 
     /// Whether one use alone takes all of it.
     pub fn is_used_up_by(&self, by: Use) -> bool {
-        self.held(by) >= self.limit
+        self.held(by) >= self.limit()
     }
 
     /// Whether a use may take `bytes` more.
@@ -144,16 +177,19 @@ impl MemoryBudget {
     }
 
     fn has_space(&self, by: Use, bytes: usize) -> bool {
-        let [input, output] = [false, true].map(|is_output| {
-            let uses = Use::ALL.into_iter().filter(|it| it.is_output() == is_output);
-            uses.map(|it| self.held(it)).fold(0, usize::saturating_add)
-        });
-        let output = if by.is_output() { output } else { output.min(self.limit / 4) };
-        input.saturating_add(output).saturating_add(bytes) <= self.limit_for(bytes)
+        let after = |it| self.held(it).saturating_add(if it == by { bytes } else { 0 });
+        let (requests, proposals) = (after(Use::Requests), after(Use::Proposals));
+        let output = Use::ALL.into_iter().filter(|it| it.is_output());
+        let output = output.map(after).fold(0, usize::saturating_add);
+        let output = if by.is_output() { output } else { output.min(self.limit() / 4) };
+        // Large requests that wait must not keep small ones out.
+        let waiting = if bytes > SMALL_BYTES { self.held(Use::Waiting) } else { 0 };
+        let input = [requests, requests.max(proposals), waiting, after(Use::Unwritten)];
+        input.into_iter().fold(output, usize::saturating_add) <= self.limit_for(bytes)
     }
 
     fn limit_for(&self, bytes: usize) -> usize {
-        if bytes <= SMALL_BYTES { self.limit } else { self.limit / 4 * 3 }
+        if bytes <= SMALL_BYTES { self.limit() } else { self.limit() / 4 * 3 }
     }
 
     /// Takes `bytes` until the reservation is dropped.
@@ -171,16 +207,18 @@ impl MemoryBudget {
         Reservation { budget: Arc::clone(self), by, bytes }
     }
 
-    /// Reserves memory for a read, after the reads that have waited longer.
+    /// Reserves memory after the waiters of the same use that came earlier.
     ///
     /// # Errors
-    /// A refusal for the client: at the deadline, or at once if the read can never fit.
-    pub async fn wait_for_read(
+    /// A refusal for the client: at the deadline, or at once if the bytes can never fit.
+    pub async fn wait_for(
         self: &Arc<Self>,
+        by: Use,
         bytes: usize,
         deadline: Instant,
     ) -> Result<Reservation, RpcError> {
-        if bytes > self.limit_for(bytes) {
+        let copies = if by == Use::Requests { 2 } else { 1 };
+        if bytes.saturating_mul(copies) > self.limit_for(bytes) {
             return Err(refusal());
         }
         let (sender, granted) = oneshot::channel();
@@ -188,41 +226,43 @@ impl MemoryBudget {
             let mut queue = self.queue.lock();
             let ticket = queue.next_ticket;
             queue.next_ticket += 1;
-            queue.waiters.insert(ticket, (bytes, sender));
+            queue.waiters.insert((by, ticket), (bytes, sender));
             self.has_waiters.store(true, Ordering::SeqCst);
-            Waiter { budget: self, ticket, bytes }
+            Waiter { budget: self, by, ticket, bytes }
         };
         self.grant_waiting();
         timeout_at(deadline, granted).await.map_err(|_| refusal())?.map_err(|_| refusal())?;
         let bytes = std::mem::take(&mut waiter.bytes);
-        Ok(Reservation { budget: Arc::clone(self), by: Use::Reads, bytes })
+        Ok(Reservation { budget: Arc::clone(self), by, bytes })
     }
 
-    /// Passes free memory to the waiting reads.
+    /// Passes free memory to the waiters.
     fn grant_waiting(&self) {
         if !self.has_waiters.load(Ordering::SeqCst) {
             return;
         }
-        let mut queue = self.queue.lock();
-        while let Some(first) = queue.waiters.first_entry()
-            && self.may_read(first.get().0)
-        {
-            let (bytes, sender) = first.remove();
-            self.change(Use::Reads, 0, bytes);
-            // If the call has just ended, its `Waiter` returns the memory.
-            let _ = sender.send(());
+        let waiters = &mut self.queue.lock().waiters;
+        for by in Use::ALL {
+            while let Some((&key, &(bytes, _))) = waiters.range((by, 0)..=(by, u64::MAX)).next()
+                && self.may_grant(by, bytes)
+                && let Some((_, sender)) = waiters.remove(&key)
+            {
+                self.change(by, 0, bytes);
+                // If the call has just ended, its `Waiter` returns the memory.
+                let _ = sender.send(());
+            }
         }
-        self.has_waiters.store(!queue.waiters.is_empty(), Ordering::SeqCst);
+        self.has_waiters.store(!waiters.is_empty(), Ordering::SeqCst);
     }
 
-    fn may_read(&self, bytes: usize) -> bool {
-        let reading = self.held(Use::Reads);
-        (reading == 0 || reading + bytes <= self.largest_request())
-            && self.has_space(Use::Reads, bytes)
+    fn may_grant(&self, by: Use, bytes: usize) -> bool {
+        let reading = if by == Use::Reads { self.held(Use::Reads) } else { 0 };
+        (reading == 0 || reading + bytes <= self.largest_request()) && self.has_space(by, bytes)
     }
 }
 
-fn refusal() -> RpcError {
+/// The error for a request that lacks memory.
+pub fn refusal() -> RpcError {
     let text = "etcdserver: requests in progress take too much memory, try again later";
     RpcError::other(Code::ResourceExhausted, text)
 }
@@ -230,17 +270,19 @@ fn refusal() -> RpcError {
 /// Leaves the queue when it is dropped, or returns the memory that was granted and not taken.
 struct Waiter<'a> {
     budget: &'a MemoryBudget,
+    by: Use,
     ticket: u64,
     bytes: usize,
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let was_granted = self.budget.queue.lock().waiters.remove(&self.ticket).is_none();
+        let was_granted =
+            self.budget.queue.lock().waiters.remove(&(self.by, self.ticket)).is_none();
         if was_granted {
-            self.budget.change(Use::Reads, self.bytes, 0);
+            self.budget.change(self.by, self.bytes, 0);
         } else {
-            // A smaller read may now be the first.
+            // A smaller waiter may now be the first.
             self.budget.grant_waiting();
         }
     }
@@ -296,17 +338,26 @@ mod tests {
         let budget = MemoryBudget::new(LIMIT);
         budget.set(Use::Watches, 2 * LIMIT);
         budget.check(Use::Answers, SMALL_BYTES + 1).unwrap_err();
-        budget.check(Use::Requests, LIMIT / 2).unwrap();
+        budget.check(Use::Requests, LIMIT / 4).unwrap();
     }
 
     #[test]
     fn small_requests_have_the_last_quarter() {
         let budget = Arc::new(MemoryBudget::new(LIMIT));
         budget.set(Use::Unwritten, LIMIT / 4 * 3);
-        budget.check(Use::Proposals, SMALL_BYTES + 1).unwrap_err();
+        budget.check(Use::Requests, SMALL_BYTES + 1).unwrap_err();
         budget.check(Use::Proposals, SMALL_BYTES).unwrap();
         budget.set(Use::Unwritten, LIMIT);
         budget.check(Use::Proposals, 1).unwrap_err();
+    }
+
+    #[test]
+    fn a_request_has_the_memory_for_its_proposal() {
+        let budget = Arc::new(MemoryBudget::new(LIMIT));
+        let _request = budget.reserve(Use::Requests, LIMIT / 4).unwrap();
+        budget.check(Use::Requests, LIMIT / 4).unwrap_err();
+        budget.set(Use::Proposals, LIMIT / 4);
+        budget.check(Use::Requests, LIMIT / 8).unwrap();
     }
 
     fn later() -> Instant {
@@ -317,8 +368,8 @@ mod tests {
     async fn reads_get_memory_in_order() {
         let budget = Arc::new(MemoryBudget::new(LIMIT));
         budget.set(Use::Unwritten, LIMIT / 100 * 60);
-        let mut large = Box::pin(budget.wait_for_read(LIMIT / 5, later()));
-        let mut small = pin!(budget.wait_for_read(LIMIT / 20, later()));
+        let mut large = Box::pin(budget.wait_for(Use::Reads, LIMIT / 5, later()));
+        let mut small = pin!(budget.wait_for(Use::Reads, LIMIT / 20, later()));
         assert!((&mut large).now_or_never().is_none());
         assert!((&mut small).now_or_never().is_none(), "it would fit, but came later");
 
@@ -332,8 +383,8 @@ mod tests {
     #[tokio::test]
     async fn reads_that_hang_leave_memory_for_other_answers() {
         let budget = Arc::new(MemoryBudget::new(LIMIT));
-        let hung = budget.wait_for_read(LIMIT / 4, later()).await.unwrap();
-        let mut next = pin!(budget.wait_for_read(LIMIT / 20, later()));
+        let hung = budget.wait_for(Use::Reads, LIMIT / 4, later()).await.unwrap();
+        let mut next = pin!(budget.wait_for(Use::Reads, LIMIT / 20, later()));
         assert!((&mut next).now_or_never().is_none());
         budget.reserve(Use::Answers, LIMIT / 2).unwrap();
 
@@ -349,17 +400,27 @@ mod tests {
         let soon = Instant::now() + Duration::from_millis(1);
         let (large, small) = tokio::join!(
             biased;
-            budget.wait_for_read(LIMIT / 2, soon),
-            budget.wait_for_read(LIMIT / 10, later())
+            budget.wait_for(Use::Reads, LIMIT / 2, soon),
+            budget.wait_for(Use::Reads, LIMIT / 10, later())
         );
         assert_eq!(large.unwrap_err().code(), Code::ResourceExhausted);
         drop(small.unwrap());
         assert_eq!(budget.held(Use::Reads), 0);
     }
 
+    #[tokio::test]
+    async fn a_waiting_read_proceeds_when_the_limit_grows() {
+        let budget = Arc::new(MemoryBudget::new(LIMIT));
+        budget.set(Use::Watches, LIMIT);
+        let mut read = pin!(budget.wait_for(Use::Reads, LIMIT / 5, later()));
+        assert!((&mut read).now_or_never().is_none());
+        budget.resize(2 * LIMIT, false);
+        read.await.unwrap();
+    }
+
     #[test]
     fn a_read_that_can_never_fit_is_refused_at_once() {
         let budget = Arc::new(MemoryBudget::new(LIMIT));
-        budget.wait_for_read(LIMIT, later()).now_or_never().unwrap().unwrap_err();
+        budget.wait_for(Use::Reads, LIMIT, later()).now_or_never().unwrap().unwrap_err();
     }
 }

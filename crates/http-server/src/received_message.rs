@@ -1,12 +1,19 @@
 //! Messages from clients, with the memory that they take.
 
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use retcd_api::error::{Code, RpcError};
+use tokio::time::Instant;
 
 use crate::grpc::{FRAME_PREFIX_BYTES, MessageReader};
-use crate::memory_budget::{MemoryBudget, Reservation, SMALL_BYTES, Use};
+use crate::memory_budget::{self, MemoryBudget, Reservation, SMALL_BYTES, Use};
+
+/// How long a message waits for its memory: etcd's default time limit of a request.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The memory that a message from a client takes. Small messages are not counted, and cost nothing here.
 #[derive(Debug, Default)]
@@ -68,6 +75,11 @@ pub struct OnlyMessage {
     memory: ReceivedMemory,
     received: usize,
     message: Option<Bytes>,
+    /// The length with the prefix; 0 while it is unknown.
+    announced: usize,
+    /// How much the client may send before it is asked for more. Only such a message can wait.
+    window_bytes: Option<usize>,
+    waiting: Option<BoxFuture<'static, Result<Reservation, RpcError>>>,
 }
 
 impl OnlyMessage {
@@ -78,7 +90,30 @@ impl OnlyMessage {
             memory: ReceivedMemory::default(),
             received: 0,
             message: None,
+            announced: 0,
+            window_bytes: None,
+            waiting: None,
         }
+    }
+
+    /// Lets the message wait for its memory. The caller accepts only `window_bytes` of it until
+    /// [`poll_memory`](Self::poll_memory) is ready.
+    pub(crate) fn with_window(self, window_bytes: usize) -> Self {
+        OnlyMessage { window_bytes: Some(window_bytes), ..self }
+    }
+
+    pub(crate) fn poll_memory(&mut self, context: &mut Context<'_>) -> Poll<Result<(), RpcError>> {
+        if let Some(waiting) = &mut self.waiting {
+            let reserved = ready!(waiting.as_mut().poll(context));
+            self.waiting = None;
+            self.memory = ReceivedMemory { reserved: Some(reserved?), bytes: self.announced };
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// The announced bytes that have not arrived.
+    pub(crate) fn missing_bytes(&self) -> usize {
+        self.announced.saturating_sub(self.received)
     }
 
     /// Adds a part of the body.
@@ -87,7 +122,10 @@ impl OnlyMessage {
     /// The message is invalid, or there is no memory for it.
     pub fn push(&mut self, data: &[u8]) -> Result<(), RpcError> {
         // The length stands at the begin.
-        let announced = if self.received == 0 { frame_bytes(data) } else { 0 };
+        let is_first = self.received == 0;
+        if is_first {
+            self.announced = frame_bytes(data);
+        }
         self.received += data.len();
         self.reader.extend(data);
         match self.message {
@@ -95,9 +133,32 @@ impl OnlyMessage {
             // There is one message: what follows is not kept.
             Some(_) => self.reader.finish()?,
         }
-        if self.message.is_none() {
-            self.memory.reserve(announced.max(self.received), &self.budget)?;
+        if self.message.is_some() || self.waiting.is_some() {
+            return Ok(());
         }
+        match self.window_bytes {
+            Some(window_bytes) if is_first && self.announced > SMALL_BYTES => {
+                self.reserve_or_wait(window_bytes)
+            }
+            _ => self.memory.reserve(self.announced.max(self.received), &self.budget),
+        }
+    }
+
+    /// The parts of waiting messages may take a quarter of the budget. Further ones are refused.
+    fn reserve_or_wait(&mut self, window_bytes: usize) -> Result<(), RpcError> {
+        let (budget, bytes) = (self.budget.clone(), self.announced);
+        let waiting_bytes = budget.held(Use::Waiting);
+        if waiting_bytes == 0 && self.memory.reserve(bytes, &budget).is_ok() {
+            return Ok(());
+        }
+        if waiting_bytes >= budget.largest_request() {
+            return Err(memory_budget::refusal());
+        }
+        let part = budget.take(Use::Waiting, bytes.min(window_bytes));
+        self.waiting = Some(Box::pin(async move {
+            let _part = part;
+            budget.wait_for(Use::Requests, bytes, Instant::now() + WAIT_TIMEOUT).await
+        }));
         Ok(())
     }
 

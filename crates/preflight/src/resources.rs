@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use retcd_api::etcdserverpb::AlarmType;
-use retcd_config::Config;
+use retcd_config::{Config, MemoryUse};
 use retcd_go_format::size::format as size;
 use retcd_storage::data_dir::{Layout, check_removable, is_lmdb};
 use retcd_storage::fs::{Fs, RealFs};
@@ -57,12 +57,14 @@ pub(crate) fn check(
         check_disk(wal_dir, 0, segments, report);
     }
 
+    let limit = config.memory().limit_within(limit);
+    let cache_bytes = config.memory().plan(limit, MemoryUse::default()).cache_bytes as u64;
     let start_bytes = BASE_MEMORY_BYTES
         + records.bytes.min(BATCH_MEMORY_BYTES)
         + records.count * RECORD_MEMORY_BYTES
         + 2 * records.key_bytes
         + migration.log_bytes;
-    let memory_bytes = start_bytes + records.bytes.min(config.value_cache_bytes_within(limit));
+    let memory_bytes = start_bytes + records.bytes.min(cache_bytes);
     let shortage = format!(
         "the member needs up to {} of memory, but this host or container has {}",
         size(memory_bytes),

@@ -28,6 +28,7 @@
 
 mod apply;
 mod grouping;
+mod window;
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -49,6 +50,7 @@ use retcd_storage::wal::Wal;
 
 pub use self::apply::Apply;
 use self::grouping::{Grouping, Wait};
+use self::window::ProposalWindow;
 use crate::environment::CommitEnvironment;
 use crate::log_writer::{Ended, LogWriter, SyncSettings, Unwritten, Write};
 use crate::memory_log::MemoryLog;
@@ -57,8 +59,9 @@ use crate::requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};
 
 /// The refusal of writes while the disk of the log is full.
 pub const LOG_IS_FULL: &str = "etcdserver: no space left on this member's disk for its log";
-/// The retry interval of proposals during a leader transfer. Only local state is polled.
-const TRANSFER_POLL: Duration = Duration::from_millis(10);
+/// The retry interval of proposals during a leader transfer, or while their window is full. Only
+/// local state is polled.
+const HELD_POLL: Duration = Duration::from_millis(10);
 
 /// What is left to do after a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +86,8 @@ pub enum Progress {
 pub struct Settings {
     /// Applied entries that are kept for followers that lag.
     pub catch_up_entries: u64,
-    /// The most bytes of them that stay in memory. The others are read from the WAL.
+    /// The most bytes of them that stay in memory; less if Raft's window is small. The others are
+    /// read from the WAL.
     pub catch_up_bytes: usize,
     /// The time from a request to its [deadline](Waiter::deadline).
     pub request_timeout: Duration,
@@ -107,7 +111,7 @@ pub struct CommitLoop<R> {
     writer: LogWriter,
     settings: Settings,
     requests: Requests<R>,
-    /// Proposals that wait for a leader, or for the group before them.
+    /// Proposals that wait for a leader, for the group before them, or for the window.
     held: Vec<Proposal<R>>,
     held_bytes: usize,
     grouping: Grouping,
@@ -133,6 +137,9 @@ pub struct CommitLoop<R> {
     sweep_due: Duration,
     results: Vec<Applied>,
     log: MemoryLog,
+    window: ProposalWindow,
+    /// How much applied data may stay in Raft's log, and how much may wait for a flush.
+    batch_bytes: usize,
 }
 
 /// By request id.
@@ -180,7 +187,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
             term: 0,
             sweep_due: Duration::ZERO,
             results: Vec::new(),
-            log: MemoryLog::new(settings.catch_up_entries, settings.catch_up_bytes),
+            log: MemoryLog::new(settings.catch_up_entries),
+            window: ProposalWindow::default(),
+            batch_bytes: usize::MAX,
             settings,
         }
     }
@@ -448,10 +457,33 @@ impl<R: Copy + Ord> CommitLoop<R> {
         if count == 0 {
             return;
         }
+        // A running apply has the waiters.
+        let is_pending = |id| self.machine.is_none() || self.waiters.contains_key(&id);
+        let fitting = self.window.fitting(proposals, raft.proposal_window_bytes(), is_pending);
+        let mut later = proposals.split_off(fitting);
+        if fitting + raft.forwarded_count() > 0 {
+            self.propose_now(raft, proposals, now, environment);
+        }
+        if !later.is_empty() {
+            self.due = Some(now + HELD_POLL);
+            self.held_bytes += data_bytes(&later);
+            self.held.append(&mut later);
+        }
+    }
+
+    /// Empties `proposals`. Those that Raft refuses are held.
+    fn propose_now(
+        &mut self,
+        raft: &mut Node,
+        proposals: &mut Vec<Proposal<R>>,
+        now: Duration,
+        environment: &mut impl CommitEnvironment<ReplyTo = R>,
+    ) {
         environment.proposed(proposals);
         match raft.propose(proposals.iter().map(|proposal| proposal.data.clone()).collect()) {
             Ok(()) => {
                 let (term, is_final) = (raft.term(), raft.proposes_for_term());
+                self.window.add(proposals);
                 for Proposal { id, data, waiter, .. } in proposals.drain(..) {
                     if let Some(waiter) = waiter {
                         let data = Some(data).filter(|_| is_final);
@@ -462,7 +494,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             Err(refusal) => {
                 if refusal == Refusal::LeaderTransfer {
                     // If the transfer fails, no other event may wake the loop.
-                    self.due = Some(now + TRANSFER_POLL);
+                    self.due = Some(now + HELD_POLL);
                 }
                 self.held_bytes += data_bytes(proposals);
                 self.held.append(proposals);
@@ -539,11 +571,13 @@ impl<R: Copy + Ord> CommitLoop<R> {
                 }
             }
         }
-        // A member that receives a snapshot needs the entries after it.
-        let needed = environment.needed_index();
-        if let Some(index) = self.log.cut(raft.applied_index(), needed) {
+        self.batch_bytes = raft.window_bytes() / 2;
+        let bytes_max = self.settings.catch_up_bytes.min(self.batch_bytes);
+        if let Some(index) = self.log.cut(raft.applied_index(), bytes_max) {
             raft.evict_entries(index);
         }
+        // A member that receives a snapshot needs the entries after it.
+        let needed = environment.needed_index();
         let expired = self.log.expired(raft.applied_index(), needed).min(raft.first_index() - 1);
         raft.compact_log(expired);
     }

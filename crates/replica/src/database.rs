@@ -57,6 +57,7 @@ pub struct DatabaseWriter {
     taken: Option<Flush>,
     /// A compaction batch that waits for free space.
     delayed_compaction: Option<Batch>,
+    batch_bytes: usize,
 }
 
 impl DatabaseWriter {
@@ -69,7 +70,13 @@ impl DatabaseWriter {
             log_bytes,
             taken: None,
             delayed_compaction: None,
+            batch_bytes: FLUSH_BYTES_MAX,
         }
+    }
+
+    /// Lowers the size of transactions below [`FLUSH_BYTES_MAX`], for a member with little memory.
+    pub fn limit_batches(&mut self, bytes: usize) {
+        self.batch_bytes = bytes.min(FLUSH_BYTES_MAX);
     }
 
     pub fn snapshot_index(&self) -> u64 {
@@ -135,7 +142,7 @@ impl DatabaseWriter {
         environment: &mut impl DatabaseEnvironment,
     ) -> Result<bool, Failure> {
         loop {
-            self.take(FLUSH_BYTES_MAX)?;
+            self.take(self.batch_bytes)?;
             if self.taken.is_none() {
                 return Ok(true);
             }

@@ -118,8 +118,8 @@ pub trait CommitEnvironment: Environment {
     /// `entries` are applied, with these results.
     fn applied(&mut self, _entries: &[Entry], _results: &[Applied], _took: Duration) {}
 
-    /// A slice of entries is applied. `pending_bytes`: applied bytes that the database does not have yet.
-    fn slice_applied(&mut self, _took: Duration, _pending_bytes: usize) {}
+    /// A slice of entries is applied. `unwritten_bytes`: the memory of changes that the database lacks.
+    fn slice_applied(&mut self, _took: Duration, _unwritten_bytes: usize) {}
 
     /// The first entry of a new leader is applied, which may be this member.
     fn term_began(&mut self) {}

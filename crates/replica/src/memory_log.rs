@@ -4,22 +4,17 @@ use std::collections::VecDeque;
 
 use retcd_api::raftpb::Entry;
 
-/// The limit while another member receives the database, because that member needs the following entries next.
-const NEEDED_BYTES_MAX: usize = 256 << 20;
-
 pub(crate) struct MemoryLog {
     /// Last index and bytes of each batch.
     batches: VecDeque<(u64, usize)>,
     bytes: usize,
     entries_max: u64,
-    bytes_max: usize,
 }
 
 impl MemoryLog {
-    /// `entries_max` is the number of applied entries to retain, and `bytes_max` the most bytes of
-    /// them that stay in memory.
-    pub(crate) fn new(entries_max: u64, bytes_max: usize) -> Self {
-        MemoryLog { batches: VecDeque::new(), bytes: 0, entries_max, bytes_max }
+    /// `entries_max` is the number of applied entries to retain.
+    pub(crate) fn new(entries_max: u64) -> Self {
+        MemoryLog { batches: VecDeque::new(), bytes: 0, entries_max }
     }
 
     pub(crate) fn clear(&mut self) {
@@ -46,17 +41,12 @@ impl MemoryLog {
         applied.saturating_sub(self.entries_max).min(needed.unwrap_or(u64::MAX))
     }
 
-    /// The index up to which applied entries can leave the memory, if there are any. A member that receives the database at
-    /// index `needed` asks for the entries after it soon: these may take more memory for a while.
-    pub(crate) fn cut(&mut self, applied: u64, needed: Option<u64>) -> Option<u64> {
+    /// The index up to which applied entries leave the memory, so that at most `bytes_max` stay.
+    pub(crate) fn cut(&mut self, applied: u64, bytes_max: usize) -> Option<u64> {
         let mut cut = None;
         while let Some(&(index, bytes)) = self.batches.front() {
-            let is_needed = needed.is_some_and(|needed| index > needed);
-            let is_over = if is_needed {
-                self.bytes > NEEDED_BYTES_MAX
-            } else {
-                index.saturating_add(self.entries_max) < applied || self.bytes > self.bytes_max
-            };
+            let is_over =
+                index.saturating_add(self.entries_max) < applied || self.bytes > bytes_max;
             if !is_over || index > applied {
                 break;
             }
@@ -81,34 +71,30 @@ mod tests {
 
     #[test]
     fn the_log_in_memory_is_bounded_in_entries() {
-        let mut log = MemoryLog::new(100, BYTES_MAX);
+        let mut log = MemoryLog::new(100);
         log.add(&entries(1..=60, 1));
         log.add(&entries(61..=120, 1));
-        assert_eq!(log.cut(120, None), None, "entry 60 is within 100 of the applied one");
-        assert_eq!(log.cut(161, None), Some(60));
-        assert_eq!(log.cut(161, None), None);
+        assert_eq!(log.cut(120, BYTES_MAX), None, "entry 60 is within 100 of the applied one");
+        assert_eq!(log.cut(161, BYTES_MAX), Some(60));
+        assert_eq!(log.cut(161, BYTES_MAX), None);
         log.add(&entries(121..=122, 1));
         assert_eq!((log.bytes_after(60), log.bytes_after(121), log.bytes_after(122)), (62, 2, 0));
     }
 
     #[test]
-    fn entries_after_a_database_that_is_being_sent_stay() {
-        let mut log = MemoryLog::new(100, BYTES_MAX);
-        log.add(&entries(1..=60, 1));
-        log.add(&entries(61..=120, 1));
-        assert_eq!(log.cut(500, Some(60)), Some(60));
-        assert_eq!(log.cut(500, Some(60)), None);
-        assert_eq!(log.cut(500, None), Some(120));
+    fn entries_after_a_database_that_is_being_sent_do_not_expire() {
+        let log = MemoryLog::new(100);
+        assert_eq!((log.expired(500, Some(60)), log.expired(500, None)), (60, 400));
     }
 
     #[test]
     fn the_log_in_memory_is_bounded_in_bytes_but_keeps_what_is_not_applied() {
-        let mut log = MemoryLog::new(100, BYTES_MAX);
+        let mut log = MemoryLog::new(100);
         for index in 1..=5 {
             log.add(&entries(index..=index, BYTES_MAX / 2));
         }
-        assert_eq!(log.cut(0, None), None);
-        assert_eq!(log.cut(2, None), Some(2));
-        assert_eq!(log.cut(5, None), Some(3));
+        assert_eq!(log.cut(0, BYTES_MAX), None);
+        assert_eq!(log.cut(2, BYTES_MAX), Some(2));
+        assert_eq!(log.cut(5, BYTES_MAX), Some(3));
     }
 }

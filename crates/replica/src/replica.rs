@@ -22,9 +22,6 @@ use crate::presence::Presence;
 use crate::reads::Rounds;
 use crate::renewals::Unapplied;
 
-/// The most bytes of entries that Raft holds for a log that stalls. Further entries are dropped.
-const UNTAKEN_BYTES_MAX: usize = 64 << 20;
-
 /// Shared by all threads of a member. `R` is where the answer to a call goes.
 pub struct Replica<R> {
     id: u64,
@@ -165,8 +162,11 @@ impl<R: Copy + Ord> Replica<R> {
             && (matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgProp)
                 || retcd_consensus::is_relayed(&message));
         let mut raft = self.raft();
-        let is_full = raft.untaken_bytes() > UNTAKEN_BYTES_MAX && self.is_blocked();
-        if has_entries && (is_full || !accepts_entries()) { Ok(()) } else { raft.step(message) }
+        raft.set_unwritten_bytes(self.reader.unwritten_bytes());
+        if has_entries && (raft.is_overloaded() || !accepts_entries()) {
+            return Ok(());
+        }
+        raft.step(message)
     }
 
     /// Sends messages and answers reads that need not wait for the commit loop, and wakes it for the rest of the output.
@@ -204,6 +204,7 @@ impl<R: Copy + Ord> Replica<R> {
         let mut raft = self.raft();
         // Observe first: the tick may reset the followers' activity flags.
         let preferred = raft.is_leader().then(|| self.observe(&raft.status(), environment.now()));
+        raft.set_unwritten_bytes(self.reader.unwritten_bytes());
         raft.tick();
         let is_leader = raft.is_leader();
         self.react(raft, environment);

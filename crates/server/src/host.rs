@@ -24,8 +24,9 @@ pub struct Host {
     pub halt: CancellationToken,
     /// The number of consecutive restarts after damage or a crash that preceded this start.
     pub restarts: u64,
-    /// The program needs file descriptors too, so clients get only half of the free ones.
-    pub shares_descriptors: bool,
+    /// The member shares its process with a program. Clients then get only half of the free file
+    /// descriptors, and the resident size of the process says nothing about the member.
+    pub is_embedded: bool,
 }
 
 /// Receives the lifecycle events of a member.

@@ -56,7 +56,7 @@ use crate::services::{Services, required_auth};
 pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
     // Check the file descriptor limit before any file is changed.
     let mut shares = Shares::new(1 + config.client_threads())?;
-    if host.shares_descriptors {
+    if host.is_embedded {
         shares.clients = shares.clients.div_ceil(2);
     }
     let runtime = Arc::new(runtime::new().map_err(Error::Thread)?);

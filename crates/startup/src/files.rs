@@ -267,18 +267,17 @@ pub fn state_machine_config(config: &Config, holds_keys: bool) -> retcd_state_ma
     let minimum_ttl =
         config.heartbeat_interval * u32::try_from(config.election_ticks()).unwrap_or(u32::MAX) * 3
             / 2;
-    let cache_bytes = usize::try_from(config.value_cache_bytes()).unwrap_or(usize::MAX);
+    let plan = config.memory().initial_plan();
     retcd_state_machine::Config {
         quota_bytes: config.quota_backend_bytes,
-        cache_bytes,
-        // Proportional to the value cache. Watchers that lag further behind read from disk.
-        history_bytes: (cache_bytes / 8).clamp(4 << 20, 16 << 20),
+        cache_bytes: plan.cache_bytes,
+        history_bytes: plan.history_bytes,
         lease: retcd_state_machine::lease::Config {
             min_ttl_secs: i64::try_from(minimum_ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX),
             checkpoint_interval: CHECKPOINT_INTERVAL,
             revoke_retry: config.request_timeout(),
         },
-        answer_bytes_max: MemoryBudget::new(config.request_memory_bytes()).largest_request(),
+        answer_bytes_max: MemoryBudget::new(plan.request_bytes).largest_request(),
         learners_max: config.learners_max(),
         token_ttl: config.auth_token_ttl,
         holds_keys,

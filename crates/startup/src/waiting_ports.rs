@@ -69,7 +69,7 @@ impl<'a> WaitingPorts<'a> {
             config: config.clone(),
             reason: Mutex::new(reason),
             metrics: Arc::new(Metrics::new(config.extensive_metrics, &config.feature_gates)),
-            memory: Arc::new(MemoryBudget::new(config.request_memory_bytes())),
+            memory: Arc::new(MemoryBudget::new(config.memory().initial_plan().request_bytes)),
         });
         let stop = CancellationToken::new();
         for ClientListener { bound, scope, tls_mode } in self.listeners {

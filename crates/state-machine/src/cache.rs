@@ -7,6 +7,7 @@
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::backend::{Encoded, Failure};
 use crate::mvcc::index::Version;
@@ -55,7 +56,7 @@ impl Shared {
             let slice = left.min(SLICE);
             let mut guard = self.store.write();
             let store = &mut *guard;
-            let budget = self.config.cache_bytes;
+            let budget = self.memory.cache_bytes();
             if store.cached_bytes <= budget {
                 return false;
             }
@@ -85,6 +86,7 @@ impl Shared {
                     last = Some(key.to_vec());
                     ControlFlow::Break(())
                 });
+            self.gauges.cached_bytes.store(store.cached_bytes, Ordering::Relaxed);
             cursor.has_effect |= has_effect;
             if !cursor.advance(last) {
                 return false;
@@ -104,7 +106,7 @@ impl Shared {
             let mut is_full = false;
             let (missing, last, backend) = {
                 let store = self.store.read();
-                let mut free = self.config.cache_bytes.saturating_sub(store.cached_bytes) as u64;
+                let mut free = self.memory.cache_bytes().saturating_sub(store.cached_bytes) as u64;
                 let mut missing: Vec<(Vec<u8>, Version)> = Vec::new();
                 let mut seen = 0;
                 let mut last = None;
@@ -135,7 +137,7 @@ impl Shared {
             backend.get_records(&record_keys, &mut |position, value| {
                 values[position] = value.map(Encoded::from);
             })?;
-            cursor.has_effect |= self.fill(missing, values, self.config.cache_bytes);
+            cursor.has_effect |= self.fill(missing, values, self.memory.cache_bytes());
             if is_full || !cursor.advance(last) {
                 return Ok(false);
             }
@@ -190,6 +192,7 @@ impl Shared {
                 has_effect = true;
             }
         }
+        self.gauges.cached_bytes.store(store.cached_bytes, Ordering::Relaxed);
         has_effect
     }
 }

@@ -8,17 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use retcd_api::raftpb;
 use retcd_failpoints::hit;
 
 use crate::apply::{Applier, Budget};
 use crate::auth::Tokens;
-use crate::backend::{Backend, Failure};
+use crate::backend::{Backend, Failure, Size};
 use crate::flush::meta_change;
 use crate::lease;
 use crate::lease::Lessor;
+use crate::memory::MemoryLimits;
 use crate::mvcc::Hashes;
+use crate::mvcc::index::Index;
+use crate::mvcc::tail::Tail;
 use crate::open::open;
 use crate::reader::Reader;
 use crate::recent_reads::RecentReads;
@@ -132,8 +135,11 @@ impl StateMachine {
             recent_reads,
             cache_cursors: Mutex::default(),
             gauges,
+            memory: MemoryLimits::new(&config),
+            before_reload: Mutex::default(),
             config,
         };
+        shared.publish_lease_bytes();
         Ok(StateMachine { shared: Arc::new(shared) })
     }
 
@@ -212,6 +218,7 @@ impl StateMachine {
                 break;
             }
         }
+        self.shared.publish_lease_bytes();
         Ok(out.len() - before)
     }
 
@@ -242,11 +249,40 @@ impl StateMachine {
     ///
     /// The storage thread must not be at work meanwhile: its flushes and compaction batches belong to the old state.
     pub fn install(&mut self, backend: Arc<dyn Backend>) -> Result<(), Failure> {
+        let loaded = self.load(backend)?;
+        self.replace(self.shared.store.write(), loaded);
+        Ok(())
+    }
+
+    /// Like [`install`](Self::install), but frees the old index before it builds the new one.
+    /// Readers wait meanwhile: see [`Reader::is_reloading`]. After a failure all their reads fail.
+    pub fn reload(&mut self, backend: Arc<dyn Backend>) -> Result<(), Failure> {
+        let (shared, reader) = (&self.shared, self.reader());
+        let statistics = (reader.census(), reader.tally());
+        *shared.before_reload.lock() = Some(statistics);
+        shared.gauges.is_reloading.store(true, Ordering::SeqCst);
+        let mut store = shared.store.write();
+        store.is_index_lost = true;
+        (store.index, store.tail) = (Index::default(), Tail::new(store.revision));
+        self.replace(store, self.load(backend)?);
+        shared.gauges.is_reloading.store(false, Ordering::SeqCst);
+        *shared.before_reload.lock() = None;
+        Ok(())
+    }
+
+    fn load(&self, backend: Arc<dyn Backend>) -> Result<(Store, Lessor, Size), Failure> {
         let size = backend.size()?;
         let mut lessor = Lessor::new(self.shared.config.lease.clone());
         let recent_reads = Arc::clone(&self.shared.recent_reads);
-        let mut state = open(backend, &mut lessor, recent_reads, self.shared.config.holds_keys)?;
-        let mut store = self.shared.store.write();
+        let state = open(backend, &mut lessor, recent_reads, self.shared.config.holds_keys)?;
+        Ok((state, lessor, size))
+    }
+
+    fn replace(
+        &self,
+        mut store: RwLockWriteGuard<'_, Store>,
+        (mut state, lessor, size): (Store, Lessor, Size),
+    ) {
         state.generation = store.generation + 1;
         *self.shared.lessor.lock() = lessor;
         *self.shared.limits.write() = state.limits.clone();
@@ -263,10 +299,10 @@ impl StateMachine {
             .write()
             .retain(|user| auth.is_enabled() && auth.has_same_password(before, user));
         self.shared.publish(&store);
+        self.shared.publish_lease_bytes();
         self.shared.gauges.set_size(size);
         drop(store);
         // Freeing a big index takes a while: only after the lock is released.
         drop(old);
-        Ok(())
     }
 }

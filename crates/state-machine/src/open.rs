@@ -74,6 +74,7 @@ pub(crate) fn open(
         limits: Arc::new(limits),
         stamps: stamps::Unflushed::default(),
         index,
+        is_index_lost: false,
         tail: Tail::new(revision),
         pending,
         revision,

@@ -45,7 +45,7 @@ use crate::rules::NEWEST_LEVEL;
 use crate::schema::Bucket;
 use crate::stamps::{self, Stamp};
 use crate::store::{Census, Metadata, SLICE, Shared, Store, Tally};
-use crate::watch::{History, HistoryError};
+use crate::watch::{History, HistoryError, SLICE_BYTES};
 
 /// Why a read failed: a rejection for the client, or a failure of this member.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +65,7 @@ pub enum ReadError {
 /// A cheap, shared view of the state.
 #[derive(Clone)]
 pub struct Reader {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     reads_disk: bool,
 }
 
@@ -128,19 +128,23 @@ impl Reader {
         Ok(())
     }
 
-    /// Bytes of the values in memory.
-    pub fn cached_bytes(&self) -> usize {
-        self.shared.store.read().cached_bytes
+    /// Whether the store stays locked until the index of a received database is built. A reader
+    /// that is limited to memory fails with `NeedsDisk` meanwhile; other readers wait.
+    #[inline]
+    pub fn is_reloading(&self) -> bool {
+        self.shared.gauges.is_reloading.load(Ordering::Acquire)
     }
 
     /// Number and size of the stored versions of all keys.
     pub fn census(&self) -> Census {
-        self.shared.store.read().census()
+        let before = *self.shared.before_reload.lock();
+        before.map_or_else(|| self.shared.store.read().census(), |(census, _)| census)
     }
 
     /// Counters of writes since the start.
     pub fn tally(&self) -> Tally {
-        self.shared.store.read().tally
+        let before = *self.shared.before_reload.lock();
+        before.map_or_else(|| self.shared.store.read().tally, |(_, tally)| tally)
     }
 
     /// Whether a write of this [charge](crate::check::charge) fits the quota.
@@ -213,7 +217,7 @@ impl Reader {
     /// About how many keys a range visits. Above [`LONG_KEYS`](crate::mvcc::LONG_KEYS) it should
     /// not run on a thread that others wait for.
     pub fn range_cost(&self, request: &pb::RangeRequest) -> u64 {
-        if request.range_end.is_empty() {
+        if request.range_end.is_empty() || self.is_reloading() {
             1
         } else {
             cost::range(&self.shared.store.read(), request)
@@ -222,18 +226,20 @@ impl Reader {
 
     /// The same for a transaction.
     pub fn txn_cost(&self, request: &pb::TxnRequest) -> u64 {
-        cost::txn(&self.shared.store.read(), request)
+        if self.is_reloading() { 1 } else { cost::txn(&self.shared.store.read(), request) }
     }
 
     /// The response in chunks at one revision. `chunk_bytes` is the intended size of a chunk (max-request-bytes).
+    /// A chunk ends once it has `chunk_bytes_max`: large values may follow many small ones.
     pub fn range_stream(
         &self,
         request: &pb::RangeRequest,
         chunk_bytes: usize,
+        chunk_bytes_max: usize,
     ) -> Result<RangeStream, ReadError> {
         let view = self.pin();
         let at = read_revision(request.revision, view.current, view.compacted)?;
-        RangeStream::new(view, request, chunk_bytes, at)
+        RangeStream::new(view, request, (chunk_bytes, chunk_bytes_max), at)
     }
 
     /// The whole answer to a transaction for which [`check::is_read_only`](crate::check::is_read_only) holds.
@@ -263,6 +269,9 @@ impl Reader {
         read: impl Fn(&Pinned) -> Result<T, ScanError>,
     ) -> Result<T, ReadError> {
         loop {
+            if !self.reads_disk && self.is_reloading() {
+                return Err(ReadError::NeedsDisk);
+            }
             let view = self.pin();
             match read(&view) {
                 Ok(value) => return Ok(value),
@@ -378,6 +387,9 @@ impl View for Pinned {
         if self.is_overtaken(&store, scan.at()) {
             return Err(ScanError::Overtaken);
         }
+        if store.is_index_lost {
+            return Err(ScanError::Failed(Failure::new("a received database was not loaded")));
+        }
         Ok(scan.step(&store, SLICE))
     }
 
@@ -413,6 +425,9 @@ impl History for Reader {
 
     /// Reads from memory where it reaches back to `from`, whatever was compacted meanwhile, and else from disk.
     fn records(&self, from: i64, limit: usize, out: &mut Vec<Record>) -> Result<i64, HistoryError> {
+        if !self.reads_disk && self.is_reloading() {
+            return Err(HistoryError::NeedsDisk);
+        }
         let mut next = Revision::new(from, 0);
         let full = out.len().saturating_add(limit.max(1));
         while out.len() < full || next.sub > 0 {
@@ -479,7 +494,8 @@ impl Reader {
         false
     }
 
-    /// Reads records below `end` from disk. Returns whether `out` is full and `next` the start of a revision.
+    /// Reads about [`SLICE_BYTES`] at most of the records below `end` from disk.
+    /// Returns whether `out` is full and `next` the start of a revision.
     fn records_on_disk(
         &self,
         next: &mut Revision,
@@ -491,8 +507,7 @@ impl Reader {
             return Err(HistoryError::NeedsDisk);
         }
         let first = next.main;
-        let mut is_full = false;
-        let mut is_damaged = false;
+        let (mut is_full, mut is_damaged, mut bytes) = (false, false, 0);
         self.backend().scan(
             Bucket::Key,
             RecordKey::new(*next, false).as_bytes(),
@@ -504,11 +519,12 @@ impl Reader {
                 if revision.main >= end {
                     return ControlFlow::Break(());
                 }
-                if out.len() >= full && revision.main > next.main {
+                if (out.len() >= full || bytes >= SLICE_BYTES) && revision.main > next.main {
                     is_full = true;
                     return ControlFlow::Break(());
                 }
                 *next = Revision::new(revision.main, revision.sub + 1);
+                bytes += kv.len();
                 out.push(Record { revision, is_tombstone, kv: kv.into() });
                 ControlFlow::Continue(())
             },
@@ -789,7 +805,9 @@ impl Reader {
             self.shared.gauges.update(&store);
         }
         while self.shared.store.write().stamps.drop_flushed(mark.revision, 8 * SLICE) {}
-        while self.shared.store.write().tail.trim(SLICE, self.shared.config.history_bytes) {}
+        while self.shared.store.write().tail.trim(SLICE, self.shared.memory.history_bytes()) {}
+        let history_bytes = self.shared.store.read().tail.flushed_bytes();
+        self.shared.gauges.history_bytes.store(history_bytes, Ordering::Relaxed);
         self.refresh_size()
     }
 

@@ -21,6 +21,7 @@ use crate::history::HistoryRecord;
 use crate::lease::Lessor;
 use crate::limits::LimitTable;
 use crate::machine::Config;
+use crate::memory::{MemoryLimits, RECORD_BYTES};
 use crate::mvcc::index::{Entry, Index, Version};
 use crate::mvcc::pieces::Holds;
 use crate::mvcc::tail::Tail;
@@ -39,6 +40,8 @@ pub(crate) struct Store {
     /// Increases when a received snapshot replaces the state.
     pub(crate) generation: u64,
     pub(crate) index: Index,
+    /// The index was freed for a received snapshot, which then could not be loaded.
+    pub(crate) is_index_lost: bool,
     pub(crate) tail: Tail,
     pub(crate) pending: Pending,
     /// The newest revision that a read may see.
@@ -90,6 +93,8 @@ pub(crate) struct Sizes {
     pub(crate) bytes: u64,
     /// Bytes of the newest versions of keys that exist.
     pub(crate) live_bytes: u64,
+    /// Bytes of the keys in the index.
+    pub(crate) key_bytes: u64,
 }
 
 /// Statistics of the stored versions of all keys. Live versions are the newest ones of keys that exist; historic are
@@ -105,7 +110,7 @@ pub struct Census {
 
 impl Store {
     pub(crate) fn census(&self) -> Census {
-        let Sizes { records, bytes, live_bytes } = self.sizes;
+        let Sizes { records, bytes, live_bytes, .. } = self.sizes;
         // A revision bump leaves a record with the empty key, which no client can read.
         let placeholder = self.index.get(&[][..]).filter(|entry| entry.is_live());
         let live_versions = self.index.live_len() - u64::from(placeholder.is_some());
@@ -139,6 +144,9 @@ impl Store {
 /// Everything behind [`Reader`](crate::Reader) and [`StateMachine`](crate::StateMachine).
 pub(crate) struct Shared {
     pub(crate) config: Config,
+    pub(crate) memory: MemoryLimits,
+    /// The statistics from before a [reload](crate::StateMachine::reload), while it runs.
+    pub(crate) before_reload: Mutex<Option<(Census, Tally)>>,
     pub(crate) store: StoreLock,
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) tokens: RwLock<Tokens>,
@@ -158,6 +166,10 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn seen_etcd_release(&self) -> Option<EtcdRelease> {
         EtcdRelease::from_number(self.etcd_release.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn publish_lease_bytes(&self) {
+        self.gauges.lease_bytes.store(self.lessor.lock().memory_bytes(), Ordering::Relaxed);
     }
 
     /// Makes the state at the end of a batch visible to those who do not lock the store.
@@ -213,6 +225,13 @@ pub(crate) struct Gauges {
     /// Updated together with the [`Metadata`].
     pub(crate) rules_level: AtomicU32,
     pub(crate) pending_bytes: AtomicUsize,
+    pub(crate) unwritten_bytes: AtomicUsize,
+    pub(crate) cached_bytes: AtomicUsize,
+    pub(crate) history_bytes: AtomicUsize,
+    pub(crate) index_bytes: AtomicU64,
+    /// Updated after each slice of entries.
+    pub(crate) lease_bytes: AtomicU64,
+    pub(crate) is_reloading: AtomicBool,
     pub(crate) records: AtomicU64,
     pub(crate) record_bytes: AtomicU64,
     pub(crate) total_bytes: AtomicU64,
@@ -226,6 +245,10 @@ impl Gauges {
         self.compacted.store(store.compacted, Ordering::Release);
         self.finished_compaction.store(store.compactions.finished(), Ordering::Release);
         self.pending_bytes.store(store.pending.bytes(), Ordering::Relaxed);
+        let unwritten = store.pending.bytes() + store.tail.unflushed_count() * RECORD_BYTES;
+        self.unwritten_bytes.store(unwritten, Ordering::Relaxed);
+        self.cached_bytes.store(store.cached_bytes, Ordering::Relaxed);
+        self.index_bytes.store(store.index_bytes(), Ordering::Relaxed);
         self.auth_is_enabled.store(store.auth.is_enabled(), Ordering::Relaxed);
         self.auth_revision.store(store.auth.revision(), Ordering::Relaxed);
         self.has_limits.store(!store.limits.is_empty(), Ordering::Relaxed);

@@ -144,12 +144,13 @@ impl StorageHandle {
     }
 
     /// Whether a disk is full or the database is not being written. Applied changes wait in memory
-    /// meanwhile, so a stall counts sooner once they take half of the budget.
+    /// meanwhile, so a stall counts sooner once they take half of their share.
     pub fn disk_problem(&self, election_timeout: Duration) -> Option<DiskProblem> {
         if self.disk_space.shortage().is_some() {
             return Some(DiskProblem::Full);
         }
-        let is_memory_short = self.memory.held(Use::Unwritten) >= self.memory.limit() / 2;
+        let is_memory_short =
+            self.memory.held(Use::Unwritten) >= self.memory.unwritten_bytes_max() / 2;
         let stalls = match *self.last_commit.lock() {
             LastCommit::Began(at) | LastCommit::Ended(at) if is_memory_short => {
                 at.elapsed() >= election_timeout
@@ -261,6 +262,7 @@ pub struct StorageRequests {
     pub(crate) last_commit: Arc<Mutex<LastCommit>>,
     pub(crate) logged_index: Arc<AtomicU64>,
     pub(crate) compacted: watch::Sender<i64>,
+    pub(crate) exports: Exports,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) memory: Arc<MemoryBudget>,
 }
@@ -293,7 +295,7 @@ pub fn channel(
         disk_space: disk_space.clone(),
         memory: memory.clone(),
     };
-    let compacted = compacted_sender;
+    let (compacted, exports) = (compacted_sender, handle.exports.clone());
     (
         handle,
         StorageRequests {
@@ -305,6 +307,7 @@ pub fn channel(
             last_commit,
             logged_index,
             compacted,
+            exports,
             disk_space,
             memory,
         },

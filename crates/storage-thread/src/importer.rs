@@ -19,7 +19,9 @@ use crate::error::Error;
 use crate::received::{Received, Temporary};
 
 /// Memory that an import takes: a batch of entries, and the pages that it changes.
-const IMPORT_BYTES: usize = 32 << 20;
+const IMPORT_BYTES: usize = 24 << 20;
+/// Memory that the download of a database file takes.
+const DOWNLOAD_BYTES: usize = 4 << 20;
 /// Delays a refusal for lack of space, because the sender retries at once and reads its whole database again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
@@ -76,7 +78,7 @@ impl Importer {
         let (offset, started) = (part.len, Instant::now());
         let (sender, chunks) = chunks();
         let work = tokio::task::spawn_blocking(move || {
-            let _held = (guard, self.memory.take(Use::Snapshots, IMPORT_BYTES));
+            let _held = (guard, self.memory.take(Use::Snapshots, DOWNLOAD_BYTES));
             let sync_took = part.complete(chunks, &self.received.converted_path(index))?;
             self.note_saved(started, sync_took);
             Ok(())

@@ -1,5 +1,6 @@
 //! [`StorageLoop`]: the storage thread's loop of flushes, compaction, cache eviction, Raft snapshots and requests.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
@@ -355,13 +356,14 @@ impl StorageLoop {
         self.last_flush = Instant::now();
         self.flush_after = self.settings.flush.interval;
         let target = self.reader.applied_index();
+        self.writer.limit_batches(self.requests.memory.limit() / 8);
         while self.reader.flushed_index() < target && self.is_compaction_urgent() {
             if matches!(self.compact()?, Compaction::Held | Compaction::DiskFull) {
                 break;
             }
         }
         let is_written = self.writer.flush_to(target, &mut self.database)?;
-        self.requests.memory.set(Use::Unwritten, self.reader.pending_bytes());
+        self.requests.memory.set(Use::Unwritten, self.reader.unwritten_bytes());
         self.report_free_space();
         Ok(is_written)
     }
@@ -372,7 +374,7 @@ impl StorageLoop {
         let pending_bytes = self.reader.pending_bytes();
         let margin = self.reader.size().total_bytes / 2;
         self.has_compaction()
-            && pending_bytes > FLUSH_BYTES_MAX
+            && pending_bytes > FLUSH_BYTES_MAX.min(self.requests.memory.limit() / 8)
             && !self.reader.fits_quota(2 * pending_bytes as u64 + margin)
             && !self.database.is_abandoned()
     }
@@ -408,7 +410,7 @@ impl StorageLoop {
         let (began, _) = *self.compacting.get_or_insert_with(|| (Instant::now(), 0));
         let started = Instant::now();
         let step = self.writer.compact(self.settings.compaction_records, &mut self.database)?;
-        self.requests.memory.set(Use::Unwritten, self.reader.pending_bytes());
+        self.requests.memory.set(Use::Unwritten, self.reader.unwritten_bytes());
         if step != Compaction::Held {
             self.slow_readers = SlowReaders::default();
         }
@@ -538,7 +540,7 @@ impl StorageLoop {
                 let dir = self.data_dir.layout().wal_dir();
                 let files_max = match self.settings.log_bytes {
                     Some(bytes) => log_retention::segments_kept(&dir, bytes),
-                    None => self.settings.wal_files_max,
+                    None => self.segments_kept(&dir),
                 };
                 wal::purge(&*self.fs, &dir, limit(files_max))
                     .map(drop)
@@ -558,6 +560,16 @@ impl StorageLoop {
             self.snapshot()?;
         }
         Ok(())
+    }
+
+    /// The number of log segments to keep; 0 keeps all. A member that receives the database gets
+    /// the following entries from these files.
+    fn segments_kept(&self, dir: &Path) -> usize {
+        match (self.settings.wal_files_max, self.requests.exports.lowest_index()) {
+            (0, _) => 0,
+            (files_max, None) => files_max,
+            (files_max, Some(index)) => files_max.max(wal::segments_after(&*self.fs, dir, index)),
+        }
     }
 
     fn rekey(&mut self) -> Result<(), Failure> {

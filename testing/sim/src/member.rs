@@ -283,6 +283,15 @@ impl Process {
         };
         let mut raft = start::start_raft(&config, initial, &machine)
             .map_err(|error| StartError::Damaged(error.to_string()))?;
+        if config.seed % 3 == 1 {
+            let window_bytes = 200 + config.seed % 2000;
+            let capacity_bytes = 10 * window_bytes;
+            raft.set_memory(retcd_consensus::Memory {
+                limit_bytes: u64::MAX,
+                capacity_bytes,
+                window_bytes,
+            });
+        }
         if flags.is_shadow {
             raft.forbid_campaigns();
         }

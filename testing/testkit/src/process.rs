@@ -181,6 +181,15 @@ impl Process {
         self.container.as_ref().and_then(Container::process_id).unwrap_or_else(|| self.child.id())
     }
 
+    /// Limits the bandwidth of a container on the disk that holds `dir`.
+    ///
+    /// # Errors
+    /// The process is not in a container, or the host cannot limit this disk.
+    pub fn limit_disk(&self, dir: &std::path::Path, bytes_per_second: u64) -> std::io::Result<()> {
+        let container = self.container.as_ref().ok_or(std::io::ErrorKind::Unsupported)?;
+        container.limit_disk(dir, bytes_per_second)
+    }
+
     /// Sends SIGTERM.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);

@@ -17,6 +17,8 @@ pub(crate) struct Hosts {
     pub(crate) links: Links,
     pub(crate) pods: Option<Pods>,
     pub(crate) ca: Authority,
+    /// The memory limits of the pods, in bytes, if they differ from the default.
+    pub(crate) memory_limits: Option<[u64; 3]>,
     /// A proxy hides the sender's address from the certificate check, so pods have one only if
     /// the links have faults.
     has_proxies: bool,
@@ -50,7 +52,15 @@ impl Hosts {
             }
             flags.client_url = client.https_url();
         }
-        Hosts { servers, links, pods, ca, has_proxies: has_link_faults, proxy_ports }
+        Hosts {
+            servers,
+            links,
+            pods,
+            ca,
+            memory_limits: None,
+            has_proxies: has_link_faults,
+            proxy_ports,
+        }
     }
 
     /// Puts a proxy with the slot `link` in front of a member's client port. Returns its URL.
@@ -91,7 +101,10 @@ impl Hosts {
         let process = match &self.pods {
             Some(pods) => {
                 let (name, address) = (&server.flags.name, pods.new_address());
-                let pod = pods.add(name, slot, address);
+                let mut pod = pods.add(name, slot, address);
+                if let Some(limits) = self.memory_limits {
+                    pod = pod.with_memory_limit(limits[slot]);
+                }
                 if self.has_proxies {
                     self.links.add_proxy(
                         slot,

@@ -8,6 +8,7 @@
 //!   hosts.rs        its members' addresses and processes, in pods if possible
 //!   verdict.rs      the comparison, and its confirmation by repeats
 //!   table.rs        the results in Markdown
+//!   memory/         heavy loads on members with small memory limits
 //!   volume.rs  device.rs  page_cache.rs    disks that hang, freeze, fail and fill up
 //! ```
 //!
@@ -17,6 +18,7 @@
 mod deployment;
 mod device;
 mod hosts;
+mod memory;
 mod page_cache;
 mod schedule;
 mod table;
@@ -56,6 +58,8 @@ enum Command {
     },
     /// Runs every fault once, without distance between the members
     Table(Options),
+    /// Runs heavy loads and maintenance on members with small memory limits
+    Memory(memory::Options),
 }
 
 #[derive(Args)]
@@ -82,8 +86,14 @@ struct Options {
 
 fn main() -> anyhow::Result<ExitCode> {
     let command = Command::parse();
-    let (Command::Run { options, .. } | Command::Table(options)) = &command;
     let own = std::env::current_exe()?.with_file_name("");
+    let options = match &command {
+        Command::Run { options, .. } | Command::Table(options) => options,
+        Command::Memory(options) => {
+            enter_sandbox()?;
+            return memory::run(options, &own);
+        }
+    };
     // Go may need the network, which the sandbox lacks. There it finds the program in its cache.
     let workload = options.workload.clone().or_else(|| go_program(WORKLOAD_SOURCE));
     let selected = select(options)?;
@@ -99,16 +109,14 @@ fn main() -> anyhow::Result<ExitCode> {
     for program in [&setup.retcd, &setup.etcd, &setup.workload] {
         ensure!(program.is_file(), "{} does not exist", program.display());
     }
-    match command {
-        Command::Table(_) => run(&setup, selected.into_iter()),
-        Command::Run { seed, minutes, .. } => {
-            let first = seed.unwrap_or_else(|| Rng::random().below(1_000_000));
-            let end = Instant::now() + Duration::from_secs(60 * minutes);
-            let of_seed = |seed| schedule::randomize(&selected, seed);
-            let further = (first..).skip(1).flat_map(of_seed).take_while(|_| Instant::now() < end);
-            run(&setup, of_seed(first).into_iter().chain(further))
-        }
-    }
+    let Command::Run { seed, minutes, .. } = command else {
+        return run(&setup, selected.into_iter());
+    };
+    let first = seed.unwrap_or_else(|| Rng::random().below(1_000_000));
+    let end = Instant::now() + Duration::from_secs(60 * minutes);
+    let of_seed = |seed| schedule::randomize(&selected, seed);
+    let further = (first..).skip(1).flat_map(of_seed).take_while(|_| Instant::now() < end);
+    run(&setup, of_seed(first).into_iter().chain(further))
 }
 
 /// Returns the requested scenarios that this host can run, and prints the others.

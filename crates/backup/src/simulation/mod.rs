@@ -578,7 +578,7 @@ fn without_a_key_nothing_is_written_beside_any_encrypted_object() {
             &store,
             None,
             history,
-            snapshot,
+            (snapshot, 1 << 20),
             now_ms(),
             &copy::CopyEnd::default(),
             &logged_index,

@@ -69,7 +69,8 @@ impl<M: Member> Writer<M> {
             let time_ms = confirmed.map_or_else(|| clock.now_ms(), ConfirmedTime::end_ms);
             let times = CopyTimes { confirmed, latest_ms: clock.latest_ms() };
             let end = CopyEnd { manifest: Some(member.manifest()), times: Some(times) };
-            copy::write(&store, keys.as_deref(), history, snapshot, time_ms, &end, &logged).await
+            let source = (snapshot, tail.object_bytes());
+            copy::write(&store, keys.as_deref(), history, source, time_ms, &end, &logged).await
         });
         self.copying = Some(Copying { history, logged_index, task });
     }

@@ -11,7 +11,7 @@ use crate::section::{self, SectionType};
 use crate::tail::{Next, last_of};
 use crate::{Batch, Error};
 
-/// Entries in one object.
+/// The most bytes of entries in one object.
 const LOG_BYTES: usize = 4 << 20;
 
 impl<M: Member> Writer<M> {
@@ -23,7 +23,7 @@ impl<M: Member> Writer<M> {
         let newest = self.tail.last();
         while let Some((history, before)) = self.history.zip(self.stored) {
             let Some(store) = &self.store else { break };
-            let batches = match self.tail.after(before, LOG_BYTES) {
+            let batches = match self.tail.after(before, LOG_BYTES.min(self.tail.object_bytes())) {
                 Next::Batches(batches) => batches,
                 Next::Lost(first) => {
                     if self.gap.is_none() {

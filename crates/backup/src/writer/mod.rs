@@ -44,6 +44,8 @@ pub use crate::upkeep::Retention;
 
 /// How long an upload waits for a time that confirms its entries.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
+/// How often the tail's size is checked between two uploads.
+const TAIL_POLL: Duration = Duration::from_millis(100);
 /// After a failure, and after many.
 const FAILURE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 /// How often the writer compares what it has written with what the store has.
@@ -214,6 +216,7 @@ impl<M: Member> Writer<M> {
                     }
                 }
             };
+            let may_hurry = result.is_ok() && self.stored.is_some();
             match result {
                 Ok(()) => {
                     if self.failures.is_failing() {
@@ -232,7 +235,12 @@ impl<M: Member> Writer<M> {
             self.status.is_writing.store(self.stored.is_some(), Ordering::Relaxed);
             *self.status.problem.lock() = self.problem();
             if !is_stopping {
-                is_stopping = tokio::time::timeout_at(next_turn, &mut stop).await.is_ok();
+                tokio::select! {
+                    biased;
+                    () = &mut stop => is_stopping = true,
+                    () = tokio::time::sleep_until(next_turn) => {}
+                    () = filling_up(&self.tail), if may_hurry => {}
+                }
             }
         }
         // What does not arrive is in the log, and the next writer goes on there.
@@ -314,4 +322,14 @@ pub fn now_ms() -> i64 {
 pub fn epoch_ms(time: SystemTime) -> i64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Waits until the tail holds so much that it should be stored before the next upload is due.
+async fn filling_up(tail: &Tail) {
+    loop {
+        tokio::time::sleep(TAIL_POLL).await;
+        if tail.is_filling_up() {
+            return;
+        }
+    }
 }

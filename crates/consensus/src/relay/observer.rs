@@ -89,7 +89,8 @@ impl Node {
     fn subscribe(&mut self, wants_answer: bool, has_gap: bool) {
         let source = self.relay.subscription.source;
         if source != 0 {
-            let request = Subscribe { after: self.commit_index(), wants_answer, has_gap };
+            let (after, credit) = (self.commit_index(), self.credit_after(u64::MAX));
+            let request = Subscribe { after, wants_answer, has_gap, credit };
             self.relay.outbox.push(request.message(self.header(source)));
         }
     }

@@ -1,20 +1,19 @@
 //! The follower's part in a relay: passes committed entries on to the observers that have subscribed.
 
-use std::collections::VecDeque;
-
 use retcd_api::raftpb;
 use retcd_mutants::{Mutant, is_on};
 
 use crate::Role;
 use crate::extensions::{RELAYED, Subscribe};
+use crate::flow_control::Unacknowledged;
 use crate::node::Node;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriber {
     /// The last entry that the observer has or was sent.
     sent: u64,
-    /// The last index of each unacknowledged message.
-    inflight: VecDeque<u64>,
+    inflight: Unacknowledged,
+    credit: Option<u64>,
     silent_ticks: usize,
 }
 
@@ -23,7 +22,8 @@ impl Node {
         let known = self.relay.subscribers.remove(&observer).filter(|_| !request.has_gap);
         let mut subscriber = known.unwrap_or_default();
         subscriber.sent = subscriber.sent.max(request.after);
-        subscriber.inflight.retain(|last| *last > request.after);
+        subscriber.inflight.acknowledge(request.after);
+        subscriber.credit = request.credit;
         subscriber.silent_ticks = 0;
         let Some(answer) = self.relayed_after(observer, subscriber.sent) else { return };
         if request.wants_answer {
@@ -50,12 +50,16 @@ impl Node {
     fn relay_to(&mut self, observer: u64, subscriber: &mut Subscriber) -> Option<()> {
         let end =
             if is_on(Mutant::RelayUncommitted) { self.last_index() } else { self.commit_index() };
-        while subscriber.sent < end && subscriber.inflight.len() < self.relay.max_inflight {
+        while subscriber.sent < end
+            && subscriber.inflight.count() < self.relay.max_inflight
+            && subscriber.inflight.bytes() < self.flow.window(subscriber.credit)
+        {
             let mut message = self.relayed_after(observer, subscriber.sent)?;
             let bytes_max = self.relay.max_message_bytes;
             message.entries = self.library.entries(subscriber.sent, end, bytes_max)?;
             subscriber.sent = message.entries.last()?.index;
-            subscriber.inflight.push_back(subscriber.sent);
+            let lengths = message.entries.iter().map(|entry| entry.data.len());
+            subscriber.inflight.add(subscriber.sent, lengths);
             self.relay.outbox.push(message);
         }
         Some(())

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use retcd_api::raftpb::{ConfChange, ConfState, Entry, EntryType, Message, MessageType};
-use retcd_consensus::{Audience, Config, InitialState, Node, Refusal};
+use retcd_consensus::{Audience, Config, InitialState, Memory, Node, Refusal};
 
 /// Member 1, which leads in term 1 and has committed its first entry.
 fn leader() -> Node {
@@ -90,11 +90,76 @@ fn proposals_of_followers_leave_with_the_leaders_own() {
     assert!(node.is_replicating());
 }
 
+const MIB: u64 = 1 << 20;
+
+fn memory(limit: u64, window_bytes: u64) -> Memory {
+    Memory { limit_bytes: limit * MIB, capacity_bytes: 3 * window_bytes, window_bytes }
+}
+
+/// Passes the leader's messages for member 2 on, and the responses back. Returns the entry count.
+fn exchange(leader: &mut Node, follower: &mut Node) -> usize {
+    let sent: Vec<_> = work(leader).into_iter().filter(|it| it.to == 2).collect();
+    let entries = sent.iter().map(|message| message.entries.len()).sum();
+    for message in sent {
+        follower.step(message).unwrap();
+    }
+    for response in work(follower) {
+        leader.step(response).unwrap();
+    }
+    entries
+}
+
+#[test]
+fn a_follower_gets_no_more_than_its_credit() {
+    let (mut leader, mut follower) = (leader(), follower());
+    follower.set_memory(memory(128, 4 * MIB));
+    let mut heartbeat = |leader: &mut Node, unwritten_bytes| {
+        follower.set_unwritten_bytes(unwritten_bytes);
+        leader.tick();
+        exchange(leader, &mut follower)
+    };
+    heartbeat(&mut leader, 12 << 20);
+    for _ in 0..20 {
+        leader.propose(vec![vec![7; 1 << 20].into()]).unwrap();
+    }
+    assert_eq!(heartbeat(&mut leader, 12 << 20), 0, "its database lags");
+    assert_eq!(heartbeat(&mut leader, 0), 0, "the response has the new credit");
+    let counts = [(); 5].map(|()| heartbeat(&mut leader, 0));
+    assert!(counts.iter().all(|count| *count <= 4) && counts[0] == 4, "{counts:?}");
+}
+
+#[test]
+fn a_silent_follower_gets_one_window() {
+    let mut node = leader();
+    node.set_memory(memory(128, 4 * MIB));
+    let mut sent = 0;
+    for _ in 0..20 {
+        node.propose(vec![vec![7; 1 << 20].into()]).unwrap();
+        node.tick();
+        sent += work(&mut node).iter().filter(|it| it.to == 3).flat_map(|it| &it.entries).count();
+        let index = node.last_index();
+        node.step(Message { index, ..answer(MessageType::MsgAppResp, 2, 1) }).unwrap();
+    }
+    assert_eq!((sent, node.commit_index()), (4, 21));
+}
+
+#[test]
+fn all_members_learn_the_lowest_memory_limit() {
+    for limits in [[128, 256], [256, 128]] {
+        let (mut leader, mut follower) = (leader(), follower());
+        leader.set_memory(memory(limits[0], MIB));
+        follower.set_memory(memory(limits[1], MIB));
+        leader.tick();
+        exchange(&mut leader, &mut follower);
+        assert_eq!([leader.memory_limit(), follower.memory_limit()], [Some(128 * MIB); 2]);
+    }
+}
+
 #[test]
 fn appends_to_an_arbiter_are_limited_by_their_size() {
     let mut node = leader();
     node.set_kinds(Vec::new(), vec![3]);
-    for (bytes, expected) in [(100, 20), (1 << 20, 2), (300_000, 4), (100, 20)] {
+    for (bytes, expected) in [(100, 20), (1 << 20, 2), (300_000, 7), (100, 20)] {
         let mut sent = 0;
         for _ in 0..20 {
             node.propose(vec![vec![7; bytes].into()]).unwrap();

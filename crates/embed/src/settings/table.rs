@@ -254,9 +254,11 @@ settings! {
     console_name(text) = "console-name";
     /// `--console-color`: color of the console's header: red, orange, yellow, green, blue, purple, gray, or #rrggbb.
     console_color(text) = "console-color";
-    /// `--experimental-value-cache-bytes`: size of the cache of current values, which prefers recently read ones; 0 = 128 MiB or a quarter of the host's RAM, 1 = as small as possible. Default: `0`.
+    /// `--memory-limit-bytes`: memory that the member may use, at least 64 MiB; 0 = the limit of its container, or the host's RAM. Default: `0`.
+    memory_limit_bytes(u64) = "memory-limit-bytes";
+    /// `--experimental-value-cache-bytes`: size of the cache of current values, which prefers recently read ones; 0 = up to 128 MiB, as the memory limit allows, 1 = as small as possible. Default: `0`.
     experimental_value_cache_bytes(u64) = "experimental-value-cache-bytes";
-    /// `--experimental-request-memory-bytes`: memory budget for requests: responses, queued and unwritten changes, watch events; 0 = an eighth of the host's RAM. Default: `0`.
+    /// `--experimental-request-memory-bytes`: memory budget for requests: responses, queued and unwritten changes, watch events; 0 = a share of the memory limit. Default: `0`.
     experimental_request_memory_bytes(u64) = "experimental-request-memory-bytes";
     /// `--experimental-client-threads`: threads that serve clients; 0 = one per core, minus one with four or more cores, at most 16. Default: `0`.
     experimental_client_threads(u64) = "experimental-client-threads";

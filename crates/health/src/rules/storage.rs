@@ -1,7 +1,9 @@
-//! Rules for the quota, fragmentation and compaction.
+//! Rules for the quota, memory, fragmentation and compaction.
+
+use std::cmp::Reverse;
 
 use crate::facts::{Facts, MemberFacts, size};
-use crate::plan::Remedy;
+use crate::plan::{Remedy, Step};
 use crate::report::Severity::Warning;
 use crate::report::{Check, Severity};
 
@@ -40,6 +42,31 @@ pub(super) fn space(facts: &Facts, check: &mut Check) {
             check.report("fragmented", Warning, message, fix).about(member);
         }
     }
+    memory(facts, check);
+}
+
+/// Reports only the fullest member, since all have the same keys. etcd has no such metrics.
+fn memory(facts: &Facts, check: &mut Check) {
+    let usage = facts.with_keys().filter_map(|member| {
+        let metrics = member.seen.metrics.as_ref().ok()?;
+        let of = |name, share| metrics.integer_with(name, "share", share);
+        let used = of("retcd_memory_used_bytes", "index")?;
+        let percent =
+            used.saturating_mul(100).checked_div(of("retcd_memory_limit_bytes", "index")?)?;
+        Some((percent, Reverse(of("retcd_memory_limit_bytes", "process")?), member))
+    });
+    let fullest = usage.max_by_key(|(percent, limit, _)| (*percent, *limit));
+    let Some((percent @ 80.., Reverse(limit), member)) = fullest else { return };
+    let message = format!(
+        "Keys take {percent}% of the memory that {} has for them, within its limit of {}.",
+        member.name,
+        size(limit)
+    );
+    let advice = "Raise the memory limit, or delete keys and compact the history.";
+    let fix = Remedy::Now(Step::advice(advice, []));
+    check
+        .report("memory-nearly-full", Severity::critical_if(percent >= 95), message, fix)
+        .about(member);
 }
 
 pub(super) fn compaction(facts: &Facts, check: &mut Check) {

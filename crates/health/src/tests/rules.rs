@@ -182,6 +182,23 @@ fn a_low_cluster_version_is_a_finding_unless_it_may_be_held() {
 }
 
 #[test]
+fn the_index_is_measured_against_the_lowest_memory_limit() {
+    for (used, expected) in
+        [(79, ""), (80, "Warning memory-nearly-full 2"), (95, "Critical memory-nearly-full 2")]
+    {
+        let mut facts = cluster(3, 0);
+        for (member, limit) in facts.members.iter_mut().zip([900, 200, 400]) {
+            member.seen.metrics = Ok(Metrics::parse(&format!(
+                "{METRICS}\nretcd_memory_used_bytes{{share=\"index\"}} {used}\n\
+                 retcd_memory_limit_bytes{{share=\"index\"}} 100\n\
+                 retcd_memory_limit_bytes{{share=\"process\"}} {limit}"
+            )));
+        }
+        assert_eq!(found(&facts), expected);
+    }
+}
+
+#[test]
 fn space_is_measured_against_the_quota() {
     for (megabytes, in_use, quota, expected) in [
         (790, 790, 0, ""),

@@ -61,6 +61,8 @@ pub(super) struct Connection<S: Service> {
     pub(super) service: S,
     pub(super) phase: Phase,
     streams_max: usize,
+    /// What a client may send on a new stream. At most [`STREAM_WINDOW`].
+    pub(super) stream_window: i64,
     pub(super) streams: Streams<S::Head>,
     /// The highest number of a stream that the client has opened.
     pub(super) last_stream: u32,
@@ -111,10 +113,18 @@ pub(super) struct Recent<H> {
 
 impl<S: Service> Connection<S> {
     /// `streams_max`: as the setting says; the largest number stands for no limit.
-    pub(super) fn new(service: S, streams_max: u32, wakeups: &Arc<Wakeups>) -> Self {
+    /// `budget_bytes`: the memory for requests. A small budget gets small windows, so that many
+    /// large requests can wait for it.
+    pub(super) fn new(
+        service: S,
+        streams_max: u32,
+        budget_bytes: usize,
+        wakeups: &Arc<Wakeups>,
+    ) -> Self {
+        let stream_window = ((budget_bytes / 512) as i64).clamp(DEFAULT_WINDOW, STREAM_WINDOW);
         let mut output = Output::default();
         let mut settings = vec![
-            (setting::INITIAL_WINDOW_SIZE, STREAM_WINDOW as u32),
+            (setting::INITIAL_WINDOW_SIZE, stream_window as u32),
             (setting::MAX_HEADER_LIST_SIZE, HEADER_LIST_BYTES_MAX as u32),
         ];
         if streams_max < u32::MAX {
@@ -126,6 +136,7 @@ impl<S: Service> Connection<S> {
             service,
             phase: Phase::Open,
             streams_max: streams_max.min(STREAMS_MAX) as usize,
+            stream_window,
             streams: Streams::new(wakeups.clone()),
             last_stream: 0,
             ended_early: VecDeque::new(),
@@ -259,11 +270,8 @@ impl<S: Service> Connection<S> {
     pub(super) fn poll_stream(&mut self, slot: Slot) {
         let Some((stream, waker)) = self.streams.with_waker(slot) else { return };
         match &mut stream.stage {
-            Stage::Announced
-            | Stage::Receiving(_)
-            | Stage::Ready(_)
-            | Stage::Early(_)
-            | Stage::Answered => {}
+            Stage::Announced | Stage::Ready(_) | Stage::Early(_) | Stage::Answered => {}
+            Stage::Receiving(_) => self.continue_message(slot),
             Stage::Calling(call) => {
                 if let Poll::Ready(response) = call.as_mut().poll(&mut Context::from_waker(waker)) {
                     self.respond_in_turn(slot, response);
@@ -330,12 +338,12 @@ impl<S: Service> Connection<S> {
 }
 
 /// A request whose header fields are there.
-pub(super) fn new_stream<H>(id: u32, head: H, send_window: i64) -> Stream<H> {
+pub(super) fn new_stream<H>(id: u32, head: H, send_window: i64, receive_window: i64) -> Stream<H> {
     Stream {
         id,
         head,
         stage: Stage::Announced,
-        receive_window: STREAM_WINDOW,
+        receive_window,
         send_window,
         is_received: false,
         is_queued: false,

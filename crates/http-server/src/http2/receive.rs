@@ -1,10 +1,11 @@
 //! Frames of the client (RFC 9113, sections 5 and 6).
 
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::connection::{
     CONNECTION_WINDOW, Connection, Continued, END_PING, Fault, HEADER_LIST_BYTES_MAX, Phase,
-    Recent, STREAM_WINDOW, new_stream,
+    Recent, new_stream,
 };
 use super::frame::{self, ErrorCode, Head, flag, kind, setting};
 use super::request_body;
@@ -128,21 +129,34 @@ impl<S: Service> Connection<S> {
                 return;
             }
             let collected = self.service.collect_message(&stream.head);
-            stream.stage = Stage::Receiving(Box::new(collected));
+            stream.stage =
+                Stage::Receiving(Box::new(collected.with_window(self.stream_window as usize)));
         }
         // The rest after a refusal.
         let Stage::Receiving(message) = &mut stream.stage else { return };
-        let outcome = match message.push(data) {
-            Ok(()) if stream.is_received => message.finish(),
-            Ok(()) => {
-                if stream.receive_window < STREAM_WINDOW / 2 {
-                    let increment = STREAM_WINDOW - stream.receive_window;
-                    stream.receive_window = STREAM_WINDOW;
+        match message.push(data) {
+            Ok(()) => self.continue_message(slot),
+            Err(error) => self.start_call(slot, Input::Message(Err(error))),
+        }
+    }
+
+    /// Once a message has its memory, asks for its rest or starts its call.
+    pub(super) fn continue_message(&mut self, slot: Slot) {
+        let Some((stream, waker)) = self.streams.with_waker(slot) else { return };
+        let Stage::Receiving(message) = &mut stream.stage else { return };
+        let outcome = match message.poll_memory(&mut Context::from_waker(waker)) {
+            Poll::Pending => return,
+            Poll::Ready(Err(error)) => Err(error),
+            Poll::Ready(Ok(())) if stream.is_received => message.finish(),
+            Poll::Ready(Ok(())) => {
+                let missing = (message.missing_bytes() as i64).min(CONNECTION_WINDOW);
+                if stream.receive_window < missing.max(self.stream_window / 2) {
+                    let increment = missing + self.stream_window - stream.receive_window;
+                    stream.receive_window += increment;
                     frame::push_window_update(self.output.tail(), stream.id, increment as u32);
                 }
                 return;
             }
-            Err(error) => Err(error),
         };
         self.start_call(slot, Input::Message(outcome));
     }
@@ -159,7 +173,7 @@ impl<S: Service> Connection<S> {
         let Some(stream) = self.streams.get(slot) else { return };
         let Some(incoming) = &stream.incoming else { return };
         if !stream.is_received
-            && let Some(read) = incoming.take_read(STREAM_WINDOW as usize / 2)
+            && let Some(read) = incoming.take_read(self.stream_window as usize / 2)
         {
             stream.receive_window += read as i64;
             frame::push_window_update(self.output.tail(), stream.id, read as u32);
@@ -258,7 +272,7 @@ impl<S: Service> Connection<S> {
         if !self.may_open_stream() {
             return Err(Fault::Stream(id, ErrorCode::RefusedStream));
         }
-        let mut stream = new_stream(id, head, self.initial_send_window);
+        let mut stream = new_stream(id, head, self.initial_send_window, self.stream_window);
         stream.announced = announced;
         stream.is_received = is_last;
         let timeout = self.service.timeout(&stream.head);

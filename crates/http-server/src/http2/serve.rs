@@ -59,7 +59,7 @@ where
     Task {
         io,
         is_flushed: true,
-        connection: Connection::new(service, options.streams_max, &wakeups),
+        connection: Connection::new(service, options.streams_max, options.memory.limit(), &wakeups),
         partial: Vec::new(),
         timer: None,
         timer_waker: SlotWaker::new(TIMER, &wakeups),

@@ -330,7 +330,7 @@ impl Raw {
     fn new(streams_max: u32) -> Self {
         let running = Arc::<AtomicUsize>::default();
         let service = Echo { running: running.clone() };
-        let connection = Connection::new(service, streams_max, &Arc::<Wakeups>::default());
+        let connection = Connection::new(service, streams_max, 1 << 30, &Arc::<Wakeups>::default());
         let mut raw = Raw { connection, running };
         raw.send(&frame::head(0, kind::SETTINGS, 0, 0));
         raw

@@ -21,6 +21,8 @@ use crate::listeners::{Scope, TlsMode};
 
 /// How long an evicted connection may finish its request.
 const EVICTION_GRACE: Duration = Duration::from_millis(500);
+/// The pause between connections while memory is exhausted. An operator can still connect.
+const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The connections of one listener.
 pub struct Connections<B> {
@@ -54,8 +56,11 @@ impl<B: Backend> Connections<B> {
     pub async fn accept(mut self, listener: Listener, limit: ConnectionLimit) {
         let mut failures = AcceptFailures::default();
         loop {
-            let slot =
-                if self.plain.scope == Scope::Metrics { None } else { Some(limit.slot().await) };
+            let is_for_metrics = self.plain.scope == Scope::Metrics;
+            if !is_for_metrics && self.backend.memory().is_exhausted() {
+                tokio::time::sleep(MEMORY_PAUSE).await;
+            }
+            let slot = if is_for_metrics { None } else { Some(limit.slot().await) };
             let socket = match listener.accept().await {
                 Ok(socket) => socket,
                 Err(error) => {

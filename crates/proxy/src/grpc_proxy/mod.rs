@@ -45,7 +45,7 @@ use self::members::Members;
 use self::own_writes::OwnWrites;
 use self::read_cache::ReadCache;
 pub use self::settings::{Domain, Settings, UpstreamTls};
-use retcd_config::{FeatureGates, host};
+use retcd_config::{FeatureGates, MemorySettings, host};
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_ports::client_port::{self, Connections};
 use retcd_ports::client_threads::ClientThreads;
@@ -175,7 +175,8 @@ async fn serve(settings: Settings, stop: CancellationToken) -> Result<(), Error>
 impl Proxy {
     fn new(settings: Settings, client: &Client) -> Result<Self, Error> {
         let metrics = Arc::new(Metrics::new(false, &FeatureGates::default()));
-        let memory = Arc::new(MemoryBudget::new(host::request_memory_bytes(0)));
+        let plan = MemorySettings { message_bytes: u64::MAX, ..Default::default() }.initial_plan();
+        let memory = Arc::new(MemoryBudget::new(plan.request_bytes));
         let cache = Arc::<ReadCache>::default();
         let (prefix, runtime) = (&settings.leasing_prefix, Handle::current());
         let leasing_prefix = (!prefix.is_empty()).then(|| prefix.clone().into());

@@ -103,8 +103,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         let replica = self.replica.clone();
         let reader = &replica.reader;
         replica.apply_ended(self.committed.is_empty());
-        let pending_bytes = reader.pending_bytes();
-        environment.slice_applied(took, pending_bytes);
+        let unwritten_bytes = reader.unwritten_bytes();
+        environment.slice_applied(took, unwritten_bytes);
         if mem::replace(&mut self.term, term) < term {
             if replica.leading_term() == Some(term) {
                 reader.lessor().extend_inherited();
@@ -117,8 +117,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
         let (revision, compacted, metadata) = before;
         self.is_notice_urgent |= reader.metadata_version() != metadata;
         environment.post(reader.revision() != revision);
+        let is_large = reader.pending_bytes() >= FLUSH_BYTES || unwritten_bytes >= self.batch_bytes;
         // Compacted records can be dropped only after a flush.
-        if pending_bytes >= FLUSH_BYTES || reader.compacted_revision() != compacted {
+        if is_large || reader.compacted_revision() != compacted {
             environment.flush_soon();
         }
         self.drop_expired_waiters(began);

@@ -175,10 +175,24 @@ pub(crate) async fn check_quota(calls: &CallContext, charge: u64) -> Result<(), 
     Err(RpcError::NoSpace)
 }
 
+/// Waits while the index of a received database is built, so that the call does not block its
+/// thread on the store's lock.
+pub(crate) async fn wait_for_index(calls: &CallContext) -> Result<(), RpcError> {
+    const POLL: Duration = Duration::from_millis(10);
+    let deadline = calls.local.now() + calls.local.request_timeout();
+    while calls.reader.is_reloading() {
+        if calls.local.now() >= deadline {
+            return Err(RpcError::Timeout);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
 /// Whether the applied changes that the database lacks take much of the memory budget.
 fn is_database_lagging(calls: &CallContext) -> bool {
     const BYTES_MAX: usize = 128 << 20;
-    calls.reader.pending_bytes() > BYTES_MAX.min(calls.local.memory().limit() / 3)
+    calls.reader.unwritten_bytes() > BYTES_MAX.min(calls.local.memory().limit() / 3)
 }
 
 /// Slows a bulk load down to the speed of the database, before its writes would be refused. A

@@ -95,7 +95,7 @@ impl LargeAnswers {
             let mut held = None;
             if needed > SMALL_BYTES {
                 let deadline = *deadline.get_or_insert_with(|| Instant::now() + time_limit);
-                held = Some(memory.wait_for_read(needed, deadline).await?);
+                held = Some(memory.wait_for(Use::Reads, needed, deadline).await?);
             }
             let (read, reader, limits) = (read.clone(), reader.clone(), self.limits(needed));
             // The work owns the reservation, because it continues if the call is cancelled.
@@ -175,7 +175,7 @@ impl LargeAnswers {
                 let rest = Rest::new(pieces, self.disk_reads.clone(), held);
                 Answer { rest: Some(Box::new(rest)), ..Answer::at(revision, body) }
             }
-            None => Answer::at(revision, Bytes::from_owner(Held { body, _held: held })),
+            None => Answer::at(revision, counted(body, held)),
         }))
     }
 }
@@ -206,6 +206,10 @@ fn as_size(bytes: u64) -> usize {
 }
 
 /// The body of an answer, counted in the budget until the last reference to it is gone.
+pub(crate) fn counted(body: Vec<u8>, held: Reservation) -> Bytes {
+    Bytes::from_owner(Held { body, _held: held })
+}
+
 struct Held {
     body: Vec<u8>,
     _held: Reservation,

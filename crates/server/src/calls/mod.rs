@@ -11,6 +11,7 @@
 mod answer;
 pub(crate) mod attribution;
 mod context;
+pub(crate) mod growth;
 pub(crate) mod guard;
 pub(crate) mod header;
 pub(crate) mod large_answers;

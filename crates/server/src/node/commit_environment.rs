@@ -8,7 +8,7 @@ use std::time::Duration;
 use retcd_api::raftpb::{ConfState, Entry};
 use retcd_api::walpb;
 use retcd_backup::writer;
-use retcd_config::logging;
+use retcd_config::{IndexLimits, logging};
 use retcd_failpoints::hit;
 use retcd_http_server::memory_budget::Use;
 use retcd_replica::{Backlog, CommitEnvironment, LogWrite, Outcome, Proposal, Requests};
@@ -89,11 +89,15 @@ impl CommitEnvironment for ServerEnvironment<Node> {
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
         hit("applyBeforeOpenSnapshot");
         *self.node.database.base_revision.lock() = None;
+        // The new index may be as large as the limit allows, so the old one must be small to stay.
+        let limits = IndexLimits::of(self.node.local.account().plan().limit_bytes);
+        let old_bytes = self.node.reader.index_bytes() + self.node.reader.cached_bytes() as u64;
+        let keeps_old = old_bytes <= limits.spare_bytes() / 2;
         let install = |backend: Arc<LmdbBackend>| {
             tracing::info!("applySnapshot: opened snapshot backend");
             hit("applyAfterOpenSnapshot");
             let state = backend.clone();
-            backend.skim(|| machine.install(state))
+            backend.skim(|| if keeps_old { machine.install(state) } else { machine.reload(state) })
         };
         self.node.database.storage().install(index, install)?;
         *self.node.database.base_revision.lock() = Some(machine.reader().revision());
@@ -146,9 +150,9 @@ impl CommitEnvironment for ServerEnvironment<Node> {
         storage.applied(entries.last().map_or(0, |entry| entry.index));
     }
 
-    fn slice_applied(&mut self, took: Duration, pending_bytes: usize) {
+    fn slice_applied(&mut self, took: Duration, unwritten_bytes: usize) {
         let LocalMember { metrics, settings, .. } = &*self.node.local;
-        settings.memory.set(Use::Unwritten, pending_bytes);
+        settings.memory.set(Use::Unwritten, unwritten_bytes);
         if took > settings.apply_warning {
             metrics.server_slow_apply_total.increment();
             tracing::warn!(

@@ -66,9 +66,11 @@ impl Database {
         )
     }
 
-    /// Whether this member drops entries because a disk is full.
+    /// Whether this member takes no more entries because a disk is full.
     pub(crate) fn lacks_space_for_entries(&self) -> bool {
-        self.disk_space().shortage().is_some() && !self.accepts_entries()
+        let (disk, memory) = (self.disk_space(), self.local.memory());
+        disk.shortage().is_some()
+            && (disk.is_log_full() || memory.held(Use::Unwritten) >= memory.unwritten_bytes_max())
     }
 
     /// Whether this member can write more entries, or at least keep them in memory.

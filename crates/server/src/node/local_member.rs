@@ -10,6 +10,8 @@ use retcd_startup::member_profile::MemberProfile;
 use retcd_storage::directories::Directories;
 use retcd_telemetry::metrics::Metrics;
 
+use super::memory_account::MemoryAccount;
+
 /// The node's part of the configuration.
 pub(crate) struct NodeSettings {
     pub(crate) profile: Arc<MemberProfile>,
@@ -28,6 +30,7 @@ pub(crate) struct NodeSettings {
     /// Whether lease revocations are still accepted when the proposal queue refuses other requests as too many.
     pub(crate) revokes_under_overload: bool,
     pub(crate) memory: Arc<MemoryBudget>,
+    pub(crate) account: MemoryAccount,
 }
 
 pub(crate) struct LocalMember {
@@ -75,6 +78,10 @@ impl LocalMember {
 
     pub(crate) fn memory(&self) -> &Arc<MemoryBudget> {
         &self.settings.memory
+    }
+
+    pub(crate) fn account(&self) -> &MemoryAccount {
+        &self.settings.account
     }
 
     pub(crate) fn election_timeout(&self) -> Duration {

@@ -48,6 +48,7 @@ mod leadership;
 mod local_member;
 pub(crate) mod mailbox;
 mod membership;
+pub(crate) mod memory_account;
 mod other_history;
 mod parked_runtime;
 pub(crate) mod peers;

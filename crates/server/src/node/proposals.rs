@@ -9,7 +9,7 @@
 //! Requests of cancelled or timed-out calls are removed, even while the commit thread hangs in a write.
 
 use retcd_api::error::RpcError;
-use retcd_http_server::memory_budget::{MemoryBudget, Use};
+use retcd_http_server::memory_budget::{MemoryBudget, SMALL_BYTES, Use};
 use retcd_replica::{Backlog, Proposal, Requests, data_bytes};
 
 use super::mailbox::ReplyTo;
@@ -50,7 +50,10 @@ impl Proposals {
         let bytes = proposal.data.len();
         if self.bytes + bytes >= self.check_at && proposal.waiter.is_some() {
             self.publish(memory);
-            memory.check(Use::Proposals, bytes)?;
+            // A large request has reserved the memory of its proposal when it arrived.
+            if bytes <= SMALL_BYTES {
+                memory.check(Use::Proposals, bytes)?;
+            }
             self.check_at = self.bytes + bytes + CHECK_BYTES;
         }
         self.bytes += bytes;
@@ -98,7 +101,6 @@ impl Proposals {
 mod tests {
     use std::time::Duration;
 
-    use retcd_http_server::memory_budget::SMALL_BYTES;
     use retcd_replica::Waiter;
 
     use super::*;
@@ -116,23 +118,23 @@ mod tests {
     fn what_is_not_committed_counts_until_it_is() {
         let (mut queue, memory) = (Proposals::default(), MemoryBudget::new(BUDGET));
         let mut work = Requests::default();
-        let accepted =
-            (0..20).take_while(|_| queue.push(proposal(1 << 20).0, false, &memory).is_ok()).count();
-        assert_eq!(accepted, 6, "three quarters of the budget");
-        let refusal = queue.push(proposal(1 << 20).0, false, &memory).unwrap_err();
+        for _ in 0..8 {
+            queue.push(proposal(1 << 20).0, false, &memory).unwrap();
+        }
+        queue.check_at = 0;
+        let refusal = queue.push(proposal(1).0, false, &memory).unwrap_err();
         assert_eq!(refusal.code(), retcd_api::error::Code::ResourceExhausted);
-        queue.push(proposal(SMALL_BYTES).0, false, &memory).unwrap();
 
         // Taken by the commit loop, but there is no quorum.
         queue.take(&mut work, Backlog::default(), &memory);
-        assert!(memory.held(Use::Proposals) > 6 << 20);
+        assert_eq!(memory.held(Use::Proposals), 8 << 20);
         let backlog = Backlog { bytes: data_bytes(&work.proposals), ..Backlog::default() };
         work.proposals.clear();
         queue.take(&mut work, backlog, &memory);
-        queue.push(proposal(1 << 20).0, false, &memory).unwrap_err();
+        queue.push(proposal(1).0, false, &memory).unwrap_err();
         queue.take(&mut work, Backlog::default(), &memory);
         assert_eq!(memory.held(Use::Proposals), 0);
-        queue.push(proposal(1 << 20).0, false, &memory).unwrap();
+        queue.push(proposal(1).0, false, &memory).unwrap();
     }
 
     #[test]

@@ -122,9 +122,9 @@ mod tests {
     fn an_announced_length_is_refused_at_once() {
         let budget = Arc::new(MemoryBudget::new(BUDGET));
         assert!(Account::open(&headers(Some(SMALL_BYTES)), &budget).unwrap().is_none());
-        let account = Account::open(&headers(Some(BUDGET / 2)), &budget).unwrap();
-        assert_eq!(budget.held(Use::Requests), BUDGET / 2);
-        let refusal = Account::open(&headers(Some(BUDGET / 2)), &budget).err().unwrap();
+        let account = Account::open(&headers(Some(BUDGET / 4)), &budget).unwrap();
+        assert_eq!(budget.held(Use::Requests), BUDGET / 4);
+        let refusal = Account::open(&headers(Some(BUDGET / 4)), &budget).err().unwrap();
         assert_eq!(refuse(&refusal).status(), StatusCode::TOO_MANY_REQUESTS);
         drop(account);
     }

@@ -27,6 +27,7 @@ use crate::backup::Backup;
 use crate::host::Host;
 use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
+use crate::node::memory_account::{self, MemoryAccount};
 use crate::node::{Node, NodeSettings};
 use crate::services::Services;
 
@@ -107,7 +108,8 @@ impl Member {
         announced_urls::check(&config, &profile.client_urls, own.map(|member| member.peer_urls));
         let client_threads = u16::try_from(config.client_threads()).unwrap_or(u16::MAX - 1);
         let mailboxes = (0..=client_threads).map(|_| Mailbox::default()).collect();
-        let memory = Arc::new(MemoryBudget::new(config.request_memory_bytes()));
+        let account = MemoryAccount::new(config.memory(), !host.is_embedded);
+        let memory = Arc::new(MemoryBudget::new(account.plan().request_bytes));
         let disk_space = DiskSpace::new(wal.shortage());
         let (storage, storage_requests) = storage_thread::channel(disk_space, memory.clone());
         let metrics = Arc::new(Metrics::new(config.extensive_metrics, &config.feature_gates));
@@ -131,6 +133,7 @@ impl Member {
             apply_warning: config.warning_apply_duration,
             revokes_under_overload: config.feature_gates.is_enabled(Gate::PriorityRequest),
             memory: memory.clone(),
+            account,
         };
         let network = Network::new(
             peer::Settings {
@@ -165,6 +168,7 @@ impl Member {
             metrics,
             tail.clone(),
         );
+        memory_account::update(&node, node.local.account().plan().limit_bytes);
         node.membership.add_peers(&peers);
         node.membership.load_members();
 

@@ -16,7 +16,7 @@ use crate::corruption::{compactions, own_data, periodic};
 use crate::health::{certificates, conditions, migration, restart};
 use crate::maintenance::{alarms, auto_compaction, auto_defrag, key_rotation};
 use crate::membership::{admission, list_repair, publish, self_repair, versions};
-use crate::node::{LocalMember, arbiter, catch_up, history_mark, ticks};
+use crate::node::{LocalMember, arbiter, catch_up, history_mark, memory_account, ticks};
 use crate::services::lease::expiry;
 use crate::services::{Services, limits, required_auth};
 use crate::shadow::{promotion, usage, voter_check};
@@ -56,6 +56,7 @@ const TASKS: &[Task] = &[
     task(NotShadow, |s| compactions::check(&s.node, &s.reader, &s.config).boxed()),
     task(WithKeys, |s| own_data::check_on_alarm(&s.node, &s.reader).boxed()),
     // Health and load.
+    task(All, |s| memory_account::run(&s.node).boxed()),
     task(All, |s| conditions::log(&s.health).boxed()),
     task(All, |s| conditions::probe_reads(&s.health).boxed()),
     task(All, |s| restart::track(&s.health).boxed()),

@@ -184,6 +184,7 @@ impl Sources for Services {
             let bytes = self.node.local.memory().held(by) as u64;
             metrics.request_memory_bytes.with([by.name()]).set_count(bytes);
         }
+        crate::node::memory_account::sample(&self.node, metrics);
         metrics.replacements_total.copy_from(self.self_repair.history.count() as u64);
         if let Some(backup) = &self.backup {
             backup.sample(metrics);

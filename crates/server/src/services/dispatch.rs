@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use retcd_api::error::{Code, RpcError};
 use retcd_http_server::grpc::{Body, Metadata};
 use retcd_ports::calls::{Call, Requests};
-use retcd_routes::Rpc;
+use retcd_routes::{LimitedMember, Rpc};
 use retcd_telemetry::metrics::{Metrics, timeline};
 
 use super::{
@@ -99,6 +99,9 @@ async fn unary(
 ) -> Result<Answer, RpcError> {
     guard::require_leader(&services.calls, metadata).await?;
     guard::check_member(&services.calls, rpc, &message)?;
+    if services.reader.is_reloading() && !rpc.is_served_by(LimitedMember::Arbiter) {
+        Box::pin(guard::wait_for_index(&services.calls)).await?;
+    }
     match rpc {
         Rpc::Put => kv::put(services, metadata, message).await,
         Rpc::Range => kv::range(services, metadata, message).await,

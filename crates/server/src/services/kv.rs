@@ -14,6 +14,7 @@ use prost::encoding::{encode_varint, encoded_len_varint};
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_http_server::grpc::{FRAME_PREFIX_BYTES, MessageStream, Metadata, frame_prefix};
+use retcd_http_server::memory_budget::Use;
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::limits::Call;
 use retcd_state_machine::mvcc::{self, Chunk};
@@ -21,10 +22,11 @@ use retcd_state_machine::watch::Topic;
 use retcd_state_machine::{Reader, check};
 
 use super::Services;
+use crate::calls::large_answers::counted;
 use crate::calls::metering::{self, Demand, ResponseMeters, admit_read};
-use crate::calls::{Answer, HeaderKind, decode, guard, mixed_cluster};
+use crate::calls::{Answer, HeaderKind, decode, growth, guard, mixed_cluster};
+use crate::node::Request;
 use crate::node::mailbox::Pending;
-use crate::node::{DiskReads, Request};
 
 pub(super) async fn put(
     services: &Services,
@@ -34,6 +36,7 @@ pub(super) async fn put(
     let request: pb::PutRequest = decode(message)?;
     guard::check_quota(&services.calls, check::charge::put(&request)).await?;
     check::put(&request).map_err(|rejection| RpcError::from(&rejection))?;
+    growth::check_put(&services.calls, &request)?;
     let (pending, meters) =
         propose(services, metadata, Action::Put(&request), Request::Put, &request).await?;
     drop(request);
@@ -86,6 +89,7 @@ pub(super) async fn delete_range(
 ) -> Result<Answer, RpcError> {
     let request: pb::DeleteRangeRequest = decode(message)?;
     check::delete_range(&request).map_err(|rejection| RpcError::from(&rejection))?;
+    growth::check_delete(&services.calls, &request)?;
     let (pending, meters) =
         propose(services, metadata, Action::DeleteRange(&request), Request::DeleteRange, &request)
             .await?;
@@ -151,6 +155,7 @@ pub(super) async fn txn(
         }
         return answer;
     }
+    growth::check_txn(&services.calls, &request)?;
     let checks = mixed_cluster::RevisionChecks::add(&services.reader, &mut request);
     let (pending, meters) =
         propose(services, metadata, Action::Txn(&request), Request::Txn, &request).await?;
@@ -188,10 +193,12 @@ pub(super) struct RangeStream {
 enum State {
     /// Waits for the read barrier, if the request is linearizable, and for authorization.
     Waiting(pb::RangeRequest, Authorization),
-    Reading(BoxStream<'static, Result<Chunk, RpcError>>, Admitted),
+    Reading(Chunks, Admitted),
     Done,
 }
 
+/// The body of each chunk, and with the last one the revision for its header.
+type Chunks = BoxStream<'static, Result<(Bytes, Option<i64>), RpcError>>;
 type Admitted = (Option<Identity>, ResponseMeters);
 type Authorization = std::pin::Pin<Box<dyn Future<Output = Result<Admitted, RpcError>> + Send>>;
 
@@ -204,20 +211,38 @@ async fn authorize_stream(
     if !request.serializable {
         services.node.reads.read_barrier().await?;
     }
+    guard::wait_for_index(&services.calls).await?;
     admit_read(&services.calls, &metadata, read_action(&request)).await
 }
 
-/// Reads each chunk as a disk job.
-fn chunks(
-    range: mvcc::RangeStream,
-    disk_reads: Arc<DiskReads>,
-) -> BoxStream<'static, Result<Chunk, RpcError>> {
+/// The chunks of a range. Each waits for its memory, and is then read as a disk job.
+fn chunks(services: &Services, request: &pb::RangeRequest) -> Result<Chunks, RpcError> {
+    /// Large values may follow many small ones, so the count of keys does not limit a chunk.
+    const CHUNK_BYTES_MAX: usize = 32 << 20;
+    let (memory, disk_reads) =
+        (services.node.local.memory().clone(), services.node.disk_reads.clone());
+    let usual_bytes = services.config.max_request_bytes;
+    let bytes_max = (memory.largest_request() / 4).min(CHUNK_BYTES_MAX);
+    let range = services.reader.range_stream(request, usual_bytes, bytes_max);
+    let range = range.map_err(|error| services.node.failures.read_error(error))?;
     let next = move |mut range: mvcc::RangeStream| {
-        let read = move || Ok(range.next().transpose()?.map(|chunk| (chunk, range)));
-        let disk_reads = disk_reads.clone();
-        async move { disk_reads.run_in_time(read).await }
+        let (memory, disk_reads) = (memory.clone(), disk_reads.clone());
+        async move {
+            let deadline = tokio::time::Instant::now() + disk_reads.timeout();
+            // The records and their encoded form exist together.
+            let reading = memory.wait_for(Use::Reads, 2 * bytes_max, deadline).await?;
+            let read = move || {
+                let chunk = range.next().transpose()?.map(|Chunk { response, is_last }| {
+                    let held = memory.take(Use::Answers, response.body.len());
+                    (counted(response.body, held), is_last.then_some(response.revision))
+                });
+                drop(reading);
+                Ok(chunk.map(|chunk| (chunk, range)))
+            };
+            disk_reads.run_in_time(read).await
+        }
     };
-    stream::try_unfold(range, next).boxed()
+    Ok(stream::try_unfold(range, next).boxed())
 }
 
 impl RangeStream {
@@ -234,14 +259,10 @@ impl RangeStream {
     }
 
     /// Returns the head of a chunk's message. Its body follows without being copied.
-    fn frame(&mut self, chunk: Chunk) -> Bytes {
-        let header = if chunk.is_last {
-            HeaderKind::Full { revision: chunk.response.revision }
-        } else {
-            HeaderKind::None
-        };
+    fn frame(&mut self, body: Bytes, revision: Option<i64>) -> Bytes {
+        let header = revision.map_or(HeaderKind::None, |revision| HeaderKind::Full { revision });
         let header = self.services.encode_header(header);
-        self.body = chunk.response.body.into();
+        self.body = body;
         let inner = header.len() + self.body.len();
         let outer = 1 + encoded_len_varint(inner as u64) + inner;
         let mut frame = Vec::with_capacity(FRAME_PREFIX_BYTES + outer - self.body.len());
@@ -264,18 +285,8 @@ impl MessageStream for RangeStream {
         loop {
             match &mut self.state {
                 State::Waiting(request, authorization) => {
-                    let result = match std::task::ready!(authorization.as_mut().poll(context)) {
-                        Ok(caller) => {
-                            let chunk_bytes = self.services.config.max_request_bytes;
-                            let stream = self.services.reader.range_stream(request, chunk_bytes);
-                            stream
-                                .map(|stream| {
-                                    (chunks(stream, self.services.node.disk_reads.clone()), caller)
-                                })
-                                .map_err(|error| self.services.node.failures.read_error(error))
-                        }
-                        Err(error) => Err(error),
-                    };
+                    let result = std::task::ready!(authorization.as_mut().poll(context))
+                        .and_then(|caller| Ok((chunks(&self.services, request)?, caller)));
                     match result {
                         Ok((stream, caller)) => self.state = State::Reading(stream, caller),
                         Err(error) => {
@@ -292,9 +303,9 @@ impl MessageStream for RangeStream {
                                 .err()
                                 .map(Err)
                         }
-                        Some(Ok(chunk)) => {
-                            meters.add(&self.services.calls, chunk.response.body.len() as u64);
-                            Some(Ok(self.frame(chunk)))
+                        Some(Ok((body, revision))) => {
+                            meters.add(&self.services.calls, body.len() as u64);
+                            Some(Ok(self.frame(body, revision)))
                         }
                         Some(Err(error)) => Some(Err(error)),
                     };

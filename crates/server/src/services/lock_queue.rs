@@ -17,9 +17,9 @@ use retcd_state_machine::{Response, check};
 use super::kv::encoded;
 use super::watch::Subscription;
 use super::{Services, lease};
-use crate::calls::guard;
 use crate::calls::metering::{self, Demand};
 use crate::calls::mixed_cluster;
+use crate::calls::{growth, guard};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
 
@@ -76,6 +76,7 @@ impl Member for LocalMember<'_> {
         request: &pb::TxnRequest,
     ) -> Result<(Pending, Option<Identity>), RpcError> {
         guard::check_quota(&self.services.calls, check::charge::txn(request)).await?;
+        growth::check_txn(&self.services.calls, request)?;
         let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
         mixed_cluster::check(&self.services.calls, caller.as_ref(), Action::Txn(request)).await?;
         let call = Call::Write(request.encoded_len() as u64);

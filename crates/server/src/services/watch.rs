@@ -6,18 +6,18 @@
 //! When the buffer is full, the hub stops delivering to this stream, and [`run_hub`] lets it catch up later.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use retcd_api::error::RpcError;
+use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::watch_request::RequestUnion;
 use retcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use retcd_http_server::grpc::{Credentials, MessageReader, MessageStream, Metadata};
-use retcd_http_server::memory_budget::Use;
+use retcd_http_server::memory_budget::{self, Use};
 use retcd_ports::calls::Requests;
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::watch::{self, History, Hub, StreamId, Topic};
@@ -28,7 +28,7 @@ use super::watch_counts::{WatchCounts, first_key};
 use super::watch_history::HubHistory;
 use super::watch_throttle::WatchThrottle;
 use crate::calls::{decode, guard, logged_calls};
-use crate::node::{DiskReads, ThreadState};
+use crate::node::{DiskReads, Node, ThreadState};
 
 /// Limit of a stream's unread output, beyond which the hub stops delivering to it.
 const STREAM_BUFFER_BYTES: usize = 1 << 20;
@@ -36,6 +36,8 @@ const STREAM_BUFFER_BYTES: usize = 1 << 20;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// Records that the hub reads in one slice, between other work of the thread.
 const CATCH_UP_BUDGET: usize = 2000;
+/// A client that reads nothing for this long loses its stream, if other watchers need the memory.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
     static HUB: RefCell<Option<Box<LocalHub>>> = const { RefCell::new(None) };
@@ -60,6 +62,9 @@ pub(crate) struct LocalHub {
     is_stopping: bool,
     /// See [`sweep`].
     lacks_space: bool,
+    /// Streams that were closed to free their buffers, until their calls end.
+    evicted: BTreeSet<StreamId>,
+    next_stall_check: Duration,
     progress_interval: Duration,
 }
 
@@ -86,8 +91,7 @@ impl LocalHub {
             member_id: services.node.local.member_id(),
             fragment_bytes: services.config.max_receive_bytes(),
             stream_buffer_bytes: STREAM_BUFFER_BYTES,
-            hub_buffer_bytes: services.node.local.memory().largest_request()
-                / services.node.channels.mailboxes().len(),
+            hub_buffer_bytes: hub_buffer_bytes(&services.node),
         };
         let hub = Hub::new(config, store.current_revision())
             .routed_by(services.node.channels.router.clone(), runtime);
@@ -103,6 +107,8 @@ impl LocalHub {
             held_bytes: 0,
             is_stopping: false,
             lacks_space: false,
+            evicted: BTreeSet::new(),
+            next_stall_check: Duration::ZERO,
             progress_interval: services.config.watch_progress_notify_interval,
         };
         HUB.set(Some(Box::new(hub)));
@@ -130,6 +136,8 @@ impl LocalHub {
         self.counts.close(&self.hub, id);
         self.hub.close_stream(id);
         self.wakers.remove(&id);
+        self.evicted.remove(&id);
+        self.notify_if_behind();
         self.streams -= 1;
         if self.streams == 0 {
             self.store.node.channels.mailboxes()[usize::from(self.runtime)].set_has_watchers(false);
@@ -137,13 +145,39 @@ impl LocalHub {
         self.publish_counters();
     }
 
+    fn notify_if_behind(&self) {
+        if self.hub.is_behind() {
+            self.work.notify_one();
+        }
+    }
+
+    /// Follows the memory budget, and closes stalled streams while other watchers wait for memory.
+    fn limit_buffers(&mut self) {
+        self.hub.resize_buffers(hub_buffer_bytes(&self.store.node));
+        let now = self.store.node.local.now();
+        if now >= self.next_stall_check {
+            self.next_stall_check = now + STALL_TIMEOUT;
+            let before = self.evicted.len();
+            let mut stalled = self.hub.stalled_streams().into_iter();
+            while let Some(id) = stalled.next().filter(|_| self.hub.is_starved()) {
+                self.counts.close(&self.hub, id);
+                self.hub.close_stream(id);
+                self.evicted.insert(id);
+                self.wakers.remove(&id).into_iter().for_each(Waker::wake);
+            }
+            let streams = self.evicted.len() - before;
+            if streams > 0 {
+                tracing::warn!(streams, "closed watch streams that are not read, to free memory");
+            }
+        }
+        self.notify_if_behind();
+    }
+
     fn request(&mut self, id: StreamId, request: WatchRequest) {
         self.advance();
         let result = self.hub.request(id, request, &self.store);
         self.store.or_fail(result);
-        if self.hub.is_behind() {
-            self.work.notify_one();
-        }
+        self.notify_if_behind();
         // Advancing the hub may have produced output for other streams.
         self.wake_ready();
         self.publish_counters();
@@ -156,6 +190,9 @@ impl LocalHub {
         create: &WatchCreateRequest,
         author: &[u8],
     ) -> Result<(), RpcError> {
+        if self.store.node.local.memory().is_exhausted() {
+            return Err(memory_budget::refusal());
+        }
         self.counts.update(&self.store.reader, &self.hub);
         self.counts.admit(&self.hub, id, author, first_key(create))?;
         let before = self.hub.watcher_count(id);
@@ -188,11 +225,14 @@ impl LocalHub {
             if self.lacks_space {
                 return Some(Err(guard::no_entries()));
             }
+            if self.evicted.contains(&id) {
+                // `Unavailable` makes clients resume after the last event that they have read.
+                let text = "etcdserver: the watch stream was not read, and its memory is needed";
+                return Some(Err(RpcError::other(Code::Unavailable, text)));
+            }
             return self.is_stopping.then_some(Err(RpcError::Stopped));
         };
-        if self.hub.is_behind() {
-            self.work.notify_one();
-        }
+        self.notify_if_behind();
         retcd_failpoints::hit("beforeSendWatchResponse");
         Some(Ok(output))
     }
@@ -220,9 +260,7 @@ impl LocalHub {
         self.advance();
         let result = self.hub.notify_progress(self.store.node.local.now(), &self.store);
         self.store.or_fail(result);
-        if self.hub.is_behind() {
-            self.work.notify_one();
-        }
+        self.notify_if_behind();
         self.wake_ready();
     }
 
@@ -247,6 +285,11 @@ impl LocalHub {
             self.store.node.channels.mailboxes()[usize::from(self.runtime)].set_topics(topics);
         }
     }
+}
+
+/// The hubs share a quarter of the request budget.
+fn hub_buffer_bytes(node: &Node) -> usize {
+    node.local.memory().largest_request() / node.channels.mailboxes().len()
 }
 
 /// A random byte, not for security.
@@ -279,7 +322,7 @@ pub(crate) fn end_streams() {
     });
 }
 
-/// Periodic work: publishes the counters, and recounts the watches for a new limit table.
+/// Periodic work: limits the buffers, publishes the counters, and recounts the watches for a new limit table.
 ///
 /// Ends this thread's streams while this follower drops entries because its disk is full. An etcd
 /// member exits then, so all its watches move, not only those that require a leader.
@@ -287,6 +330,7 @@ pub(crate) fn sweep(lacks_space: bool) {
     HUB.with_borrow_mut(|local| {
         let Some(local) = local else { return };
         local.counts.update(&local.store.reader, &local.hub);
+        local.limit_buffers();
         local.publish_counters();
         local.lacks_space = lacks_space;
         if lacks_space {
@@ -553,7 +597,7 @@ impl MessageStream for Stream {
 
     fn poll_ending(&mut self, context: &mut Context<'_>) -> Poll<()> {
         LocalHub::with(|local| {
-            if local.lacks_space {
+            if local.lacks_space || local.evicted.contains(&self.in_hub.0) {
                 return Poll::Ready(());
             }
             local.wakers.insert(self.in_hub.0, context.waker().clone());

@@ -13,6 +13,9 @@ use super::expiry::{Instant, Item, NEVER, Queue, instant, spread};
 pub const MAX_TTL_SECS: i64 = 9_000_000_000;
 
 const NANOS_PER_SEC: u64 = 1_000_000_000;
+/// The memory of a lease with its set of keys, and of an attached key without its name.
+const LEASE_BYTES: u64 = 352;
+const ATTACHED_KEY_BYTES: u64 = 88;
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -87,6 +90,8 @@ pub struct TimeToLive {
 pub struct Lessor {
     config: Config,
     leases: BTreeMap<i64, Entry>,
+    /// The memory of all attached keys.
+    attached_bytes: u64,
     is_primary: bool,
     /// The number of the next grant.
     next_grant: u64,
@@ -114,11 +119,16 @@ struct Entry {
     keys: BTreeSet<Box<[u8]>>,
 }
 
+fn attached_bytes(key: &[u8]) -> u64 {
+    ATTACHED_KEY_BYTES + key.len() as u64
+}
+
 impl Lessor {
     pub fn new(config: Config) -> Self {
         Lessor {
             config,
             leases: BTreeMap::new(),
+            attached_bytes: 0,
             is_primary: false,
             next_grant: 0,
             expiries: Queue::default(),
@@ -135,6 +145,7 @@ impl Lessor {
     pub fn restore(&mut self, leases: impl IntoIterator<Item = leasepb::Lease>) {
         self.demote();
         self.leases.clear();
+        self.attached_bytes = 0;
         for leasepb::Lease { id, ttl, remaining_ttl } in leases {
             let ttl_secs = ttl.max(self.config.min_ttl_secs);
             self.insert(id, ttl_secs, remaining_ttl.max(0));
@@ -167,6 +178,7 @@ impl Lessor {
         self.checkpointed.remove(&id);
         self.expiries.sweep(self.leases.len(), |item| is_queued(&self.leases, item));
         self.checkpoints.sweep(self.leases.len(), |item| of_lease(&self.leases, item).is_some());
+        self.attached_bytes -= entry.keys.iter().map(|key| attached_bytes(key)).sum::<u64>();
         Ok(entry.keys.into_iter().collect())
     }
 
@@ -177,15 +189,21 @@ impl Lessor {
         let Some(entry) = self.leases.get_mut(&id) else { return false };
         if !entry.keys.contains(key) {
             entry.keys.insert(key.into());
+            self.attached_bytes += attached_bytes(key);
         }
         true
     }
 
     /// Detaches a key from a lease; unknown ones are ignored. The lease exists on without keys.
     pub fn detach(&mut self, id: i64, key: &[u8]) {
-        if let Some(entry) = self.leases.get_mut(&id) {
-            entry.keys.remove(key);
+        if self.leases.get_mut(&id).is_some_and(|entry| entry.keys.remove(key)) {
+            self.attached_bytes -= attached_bytes(key);
         }
+    }
+
+    /// The approximate memory of all leases and their keys.
+    pub fn memory_bytes(&self) -> u64 {
+        self.leases.len() as u64 * LEASE_BYTES + self.attached_bytes
     }
 
     pub fn exists(&self, id: i64) -> bool {

@@ -392,7 +392,10 @@ impl Store {
         match dropped {
             Dropped::Nothing => return,
             Dropped::Older => {}
-            Dropped::Newest => drop(self.index.remove(key)),
+            Dropped::Newest => {
+                self.index.remove(key);
+                self.sizes.key_bytes -= key.len() as u64;
+            }
         }
         self.sizes.records -= 1;
         self.sizes.bytes -= if version.is_tombstone() {

@@ -125,7 +125,12 @@ impl Entry {
     /// Makes `version` the newest one. The caller updates the other fields.
     pub(crate) fn supersede(&mut self, version: Version) {
         assert!(self.newest.revision() < version.revision(), "revisions of a key grow");
-        self.extra.get_or_insert_default().older.push_back(self.newest);
+        let older = &mut self.extra.get_or_insert_default().older;
+        if older.is_empty() {
+            // Most deleted keys have one older version, and the default would allocate four.
+            older.reserve_exact(1);
+        }
+        older.push_back(self.newest);
         self.newest = version;
     }
 

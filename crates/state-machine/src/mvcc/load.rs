@@ -314,6 +314,7 @@ impl Builder {
         let mut cursor = index.cursor(Bound::Unbounded, Bound::Unbounded);
         while let Some((key, entry)) = cursor.next() {
             sizes.live_bytes += entry.newest.put_bytes();
+            sizes.key_bytes += key.len() as u64;
             if !entry.is_live() || entry.before(entry.newest).is_some() {
                 entry.versions_after(Revision::default()).for_each(|it| runs.exclude(it));
             }

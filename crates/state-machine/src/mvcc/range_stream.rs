@@ -12,9 +12,6 @@ use crate::reader::{Pinned, ReadError};
 /// Keys of the first chunk; later ones adapt to their size.
 const FIRST_CHUNK: usize = 10;
 
-/// Where a chunk ends, however many keys it should have: large values may follow many small ones.
-const CHUNK_BYTES_MAX: usize = 32 << 20;
-
 /// One piece of a [`RangeStream`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
@@ -33,6 +30,7 @@ pub struct RangeStream {
     /// The first key of the next chunk. `None` after the last one.
     next: Option<Vec<u8>>,
     chunk_bytes: usize,
+    chunk_bytes_max: usize,
     chunk_keys: usize,
     /// Keys left until the request's limit.
     left: usize,
@@ -53,7 +51,7 @@ impl RangeStream {
     pub(crate) fn new(
         view: Pinned,
         request: &RangeRequest,
-        chunk_bytes: usize,
+        (chunk_bytes, chunk_bytes_max): (usize, usize),
         at: i64,
     ) -> Result<Self, ReadError> {
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
@@ -67,6 +65,7 @@ impl RangeStream {
             at,
             next: Some(request.key.to_vec()),
             chunk_bytes,
+            chunk_bytes_max,
             chunk_keys: FIRST_CHUNK,
             left: limit.unwrap_or(usize::MAX),
             sent: 0,
@@ -99,9 +98,9 @@ impl RangeStream {
         let query = Query::new(&self.request);
         let mut scan = Scan::new(self.rest(from), self.at, query.projection())
             .limit(keys.saturating_add(1))
-            .pausing_after(CHUNK_BYTES_MAX);
+            .pausing_after(self.chunk_bytes_max);
         let mut is_done = false;
-        while !is_done && scan.record_bytes() < CHUNK_BYTES_MAX as u64 {
+        while !is_done && scan.record_bytes() < self.chunk_bytes_max as u64 {
             is_done = self.view.scan_slice(&mut scan)?;
         }
         let is_more = !is_done || scan.items.len() > keys;

@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 
 use super::{Record, Revision};
+use crate::memory::RECORD_BYTES;
 
 /// Flushed records that are kept for watchers.
 const KEEP_RECORDS: usize = 100_000;
@@ -53,6 +54,19 @@ impl Tail {
 
     pub(crate) fn flushed(&self) -> u64 {
         self.flushed
+    }
+
+    pub(crate) fn unflushed_count(&self) -> usize {
+        self.records.len() - self.flushed_count()
+    }
+
+    fn flushed_count(&self) -> usize {
+        usize::try_from(self.flushed - self.first).expect("the tail fits into memory")
+    }
+
+    /// The memory of the records that are on disk.
+    pub(crate) fn flushed_bytes(&self) -> usize {
+        self.flushed_bytes.max(self.flushed_count() * RECORD_BYTES)
     }
 
     /// Everything up to this main revision is on disk.
@@ -119,12 +133,15 @@ impl Tail {
             }
             self.covers_from = main + 1;
         }
+        if self.records.capacity() > 8 * self.records.len().max(KEEP_RECORDS / 8) {
+            // A large delete has left its capacity behind.
+            self.records.shrink_to(2 * self.records.len());
+        }
         false
     }
 
     fn is_over(&self, keep_bytes: usize) -> bool {
-        let flushed = self.flushed - self.first;
-        flushed > 0 && (flushed > KEEP_RECORDS as u64 || self.flushed_bytes > keep_bytes)
+        self.flushed_count() > KEEP_RECORDS || self.flushed_bytes() > keep_bytes
     }
 }
 

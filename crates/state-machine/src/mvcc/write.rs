@@ -51,7 +51,7 @@ impl View for WriterView<'_> {
 
 impl<'a, 'l> Writer<'a, 'l> {
     pub(crate) fn new(store: &'a mut ApplyGuard<'l>, shared: &'a Shared) -> Self {
-        let answer_left = Some(shared.config.answer_bytes_max);
+        let answer_left = Some(shared.memory.answer_bytes());
         Writer {
             store,
             shared,
@@ -123,7 +123,7 @@ impl<'a, 'l> Writer<'a, 'l> {
         if self.has_answer() {
             Ok(Response { revision: self.store.revision, body })
         } else {
-            Err(Rejection::AnswerTooLarge { limit: self.shared.config.answer_bytes_max })
+            Err(Rejection::AnswerTooLarge { limit: self.shared.memory.answer_bytes() })
         }
     }
 
@@ -189,6 +189,7 @@ impl<'a, 'l> Writer<'a, 'l> {
                     Entry::new(version, version.main, 1, Some(Encoded::clone(&encoded)));
                 entry.set_lease(lease);
                 place.insert(entry);
+                sizes.key_bytes += key.len() as u64;
                 (version, encoded, 0)
             }
         });

@@ -66,7 +66,7 @@ impl Hub {
             from < self.next_revision,
             "a watcher that is behind has a next revision below the hub's"
         );
-        if self.streams[self.watchers[first].stream].is_full(self.buffer_bytes()) {
+        if self.streams[self.watchers[first].stream].is_full(self.event_buffer_bytes()) {
             self.set_state(first, State::Parked { next: from });
             return Ok(Some(1));
         }
@@ -162,7 +162,7 @@ impl Hub {
         slice: &Slice<'_>,
         history: &impl History,
     ) -> Result<usize, Failure> {
-        let buffer_bytes = self.buffer_bytes();
+        let buffer_bytes = self.event_buffer_bytes();
         let Watcher { stream, interest, position, state, .. } = self.watchers[watcher];
         let State::Behind { next } = state else { return Ok(0) };
         let interest = self.interests.interest(interest);

@@ -97,7 +97,7 @@ impl Hub {
         records: &[Record],
         history: &impl History,
     ) -> Result<(), Failure> {
-        let buffer_bytes = self.buffer_bytes();
+        let buffer_bytes = self.event_buffer_bytes();
         let Scratch { events, spans, to_park, .. } = &mut self.scratch;
         let interest = self.interests.interest(id);
         spans.clear();

@@ -28,12 +28,15 @@ pub struct Config {
     pub fragment_bytes: usize,
     /// The watchers of a stream with this many bytes of unread output are parked. One response may exceed it.
     pub stream_buffer_bytes: usize,
-    /// While the streams together hold more than this, each may hold only 8 KiB.
+    /// While the streams together hold more than this, each may hold only 8 KiB. That still
+    /// admits one large response per stream, so at twice this size no stream gets events.
     pub hub_buffer_bytes: usize,
 }
 
 /// What a stream may always hold, if its own limit is not smaller.
 const LEAST_BUFFER_BYTES: usize = 8 << 10;
+/// What the streams together may always hold: a few responses with large values.
+const LEAST_HUB_BYTES: usize = 4 << 20;
 
 /// One open stream. Ids of closed streams stay invalid: no later stream gets the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,6 +93,8 @@ pub struct Hub {
     /// The sum over all streams, so that the counters cost nothing.
     pub(super) pending_events: usize,
     pub(super) pending_bytes: usize,
+    /// Watchers were parked because the hub was full, and not their own streams.
+    is_starved: bool,
     pub(super) scratch: Scratch,
 }
 
@@ -125,6 +130,7 @@ impl Hub {
             events_sent: 0,
             pending_events: 0,
             pending_bytes: 0,
+            is_starved: false,
             scratch: Scratch::default(),
         }
     }
@@ -158,6 +164,53 @@ impl Hub {
         let closed = self.streams.remove(index);
         self.pending_events -= closed.pending_events();
         self.pending_bytes -= closed.pending_bytes();
+        drop(closed);
+        self.resume_starved();
+    }
+
+    /// Replaces [`Config::hub_buffer_bytes`].
+    pub fn resize_buffers(&mut self, bytes: usize) {
+        self.config.hub_buffer_bytes = bytes;
+        self.resume_starved();
+    }
+
+    /// Whether watchers wait because the buffers of other streams fill the hub.
+    pub fn is_starved(&self) -> bool {
+        self.is_starved
+    }
+
+    /// The streams whose output was not read since the last call, the largest first. Closing them
+    /// ends a [starvation](Self::is_starved). Empty while the buffers are small.
+    pub fn stalled_streams(&mut self) -> Vec<StreamId> {
+        if self.held_bytes() < self.bytes_max() / 2 {
+            return Vec::new();
+        }
+        let mut stalled = self.streams.indexes();
+        stalled.retain(|index| self.streams[*index].check_stalled());
+        stalled.sort_by_key(|index| std::cmp::Reverse(self.streams[*index].output().len()));
+        let id = |index| StreamId { index, generation: self.streams.generation(index) };
+        stalled.into_iter().map(id).collect()
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.config.hub_buffer_bytes.saturating_mul(2).max(LEAST_HUB_BYTES)
+    }
+
+    /// The unread output below which a stream gets events at present.
+    pub(super) fn event_buffer_bytes(&self) -> usize {
+        if self.held_bytes() < self.bytes_max() { self.buffer_bytes() } else { 0 }
+    }
+
+    fn resume_starved(&mut self) {
+        if !self.is_starved || self.held_bytes() >= self.bytes_max() / 4 * 3 {
+            return;
+        }
+        self.is_starved = false;
+        for index in self.streams.indexes() {
+            if self.streams[index].is_half_free(self.buffer_bytes()) {
+                self.unpark(index);
+            }
+        }
     }
 
     /// Whether the server should read the next request of this stream: its output is below the limit.
@@ -206,6 +259,7 @@ impl Hub {
         if stream.is_half_free(buffer_bytes) && !stream.parked.is_empty() {
             self.unpark(index);
         }
+        self.resume_starved();
         output
     }
 
@@ -262,6 +316,7 @@ impl Hub {
                 self.behind.insert((next, watcher));
             }
             State::Parked { next } => {
+                self.is_starved |= !self.streams[stream].is_full(self.buffer_bytes());
                 self.streams[stream].parked.insert(watcher);
                 self.parked.insert((next, watcher));
             }

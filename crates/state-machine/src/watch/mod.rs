@@ -22,8 +22,8 @@
 //! - *behind*: it has everything below a revision of its own. [`Hub::catch_up`] gives it history, slice by slice,
 //!   until that revision is the hub's. Nothing happens between the last slice and the change to *synced*, since
 //!   there is only one thread: no gap, no duplicate, nothing to merge;
-//! - *parked*: as *behind*, but its stream's buffer is full. It goes on when the buffer was read. Other streams never
-//!   wait for it, and what it misses costs no memory;
+//! - *parked*: as *behind*, but its stream's buffer is full. It goes on when the buffer was read, and what it
+//!   misses costs no memory. If unread buffers fill the whole hub, the server closes [`Hub::stalled_streams`];
 //! - *compacted*: the events it should get next were compacted. The client was notified, and gets nothing more.
 //!
 //! All output of a stream, control responses and progress notifications included, goes through its one ordered buffer.
@@ -58,3 +58,4 @@ pub use history::{History, HistoryError};
 pub use hub::{Config, Counters, Hub, StreamId};
 pub use prompts::Topic;
 pub use router::Router;
+pub(crate) use turns::SLICE_BYTES;

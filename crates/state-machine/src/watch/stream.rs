@@ -22,6 +22,8 @@ pub(super) struct Stream {
     /// Events in `output`. Falls to 0 when it is taken completely, not before.
     pending_events: usize,
     next_watch_id: i64,
+    /// It had output at the last [check](Self::check_stalled), and none was taken since.
+    is_unread: bool,
 }
 
 impl Stream {
@@ -35,6 +37,7 @@ impl Stream {
             output: Output::default(),
             pending_events: 0,
             next_watch_id: 0,
+            is_unread: false,
         }
     }
 
@@ -86,11 +89,17 @@ impl Stream {
         if self.output.len() == 0 || max_bytes == 0 {
             return None;
         }
+        self.is_unread = false;
         let taken = self.output.take(max_bytes);
         if self.output.len() == 0 {
             self.pending_events = 0;
         }
         Some(taken)
+    }
+
+    /// Whether output has waited since the last call, and the client has read none of it.
+    pub(super) fn check_stalled(&mut self) -> bool {
+        std::mem::replace(&mut self.is_unread, self.output.len() > 0)
     }
 
     pub(super) fn output(&self) -> &Output {

@@ -36,9 +36,12 @@ pub(super) struct Copy {
 }
 
 impl Copy {
-    pub(super) fn create(path: &Path, options: &Options) -> Result<Self, Error> {
+    /// `in_use_bytes`: the size of the source without its free pages.
+    pub(super) fn create(path: &Path, options: &Options, in_use_bytes: u64) -> Result<Self, Error> {
         let env = Env::create_unsynced(path, options).inspect_err(|_| remove(path))?;
-        Ok(Copy { loader: Loader::new(path, env, options), next: Vec::new() })
+        let mut loader = Loader::new(path, env, options);
+        loader.expect_bytes(in_use_bytes);
+        Ok(Copy { loader, next: Vec::new() })
     }
 
     /// Mirrors a commit's compaction in the copy. Returns false if the commit writes to the copied range, which invalidates the copy.

@@ -334,7 +334,8 @@ impl LmdbBackend {
             if !self.can_expand(&env)? {
                 options.expands_up_to = None;
             }
-            let is_small = self.size.lock().in_use_bytes <= defragment::STEP_BYTES as u64;
+            let in_use_bytes = self.size.lock().in_use_bytes;
+            let is_small = in_use_bytes <= defragment::STEP_BYTES as u64;
             let keeps_format = format != Format::Plain && options.expands_up_to.is_none();
             if is_small && keeps_format && env.key_ids() == [options.keys.current()] {
                 let copied = defragment::copy_whole(&env, &path).map_err(failed);
@@ -342,7 +343,7 @@ impl LmdbBackend {
                 let new = opened.inspect_err(|_| defragment::remove(&path))?;
                 return self.finish_defragment(&path, new).map(Some);
             }
-            Copy::create(&path, &options)?
+            Copy::create(&path, &options, in_use_bytes)?
         };
         if self.view(|view| copy.step(view))? {
             *writer = Some(copy);

@@ -18,9 +18,12 @@ use super::{Error, Options, files};
 use crate::sys;
 
 /// The size of a transaction. It bounds memory use, since LMDB keeps dirty pages in memory.
-pub(super) const BATCH_BYTES: usize = 3 * GROUP_BYTES;
+pub(super) const BATCH_BYTES: usize = GROUP_BYTES;
 /// Size of a transaction when no dictionary is trained. Such a batch stays in the CPU's cache.
 const SMALL_BATCH_BYTES: usize = 512 << 10;
+/// What is buffered until the database is known to be large, with room for one more record.
+#[expect(clippy::cast_possible_truncation, reason = "a few megabytes")]
+const BUFFER_BYTES: usize = DATABASE_BYTES_MIN as usize + GROUP_BYTES;
 /// What an entry adds to a batch besides its key and value.
 pub(super) const PENDING_BYTES: usize = size_of::<Pending>();
 
@@ -69,9 +72,14 @@ impl Loader {
             pending: Vec::new(),
             bytes: Vec::new(),
             dropped: Vec::new(),
-            is_large: false,
+            is_large: !options.compresses,
             writeback_end: 0,
         }
+    }
+
+    /// Sets the size of the source, so that a large database need not be buffered to find that out.
+    pub(super) fn expect_bytes(&mut self, bytes: u64) {
+        self.is_large |= bytes >= 2 * DATABASE_BYTES_MIN;
     }
 
     /// Adds or replaces an entry.
@@ -101,6 +109,10 @@ impl Loader {
             return Err(Error::RecordKey { len: key.len() });
         }
         let start = self.bytes.len();
+        if !self.is_large && start >= GROUP_BYTES {
+            // Growing in steps would hold two copies at a time.
+            self.bytes.reserve_exact(BUFFER_BYTES.saturating_sub(start));
+        }
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(content.bytes());
         self.pending.push(Pending {
@@ -168,6 +180,10 @@ impl Loader {
         let mut last = writer.last_record_key().map_err(failed)?;
         for group in pending.chunk_by(|a, b| a.key.start / GROUP_BYTES == b.key.start / GROUP_BYTES)
         {
+            if group[0].key.start > 0 {
+                writer.commit().map_err(failed)?;
+                writer = Writer::begin(env).map_err(failed)?;
+            }
             let plain = group.iter().filter(|it| it.bucket == Bucket::Key && !it.is_compressed);
             let plain: Vec<_> = plain.map(value).collect();
             if *is_large {
@@ -202,6 +218,9 @@ impl Loader {
         }
         pending.clear();
         bytes.clear();
+        if bytes.capacity() >= BUFFER_BYTES {
+            (*pending, *bytes) = Default::default();
+        }
         writer.commit().map_err(failed)?;
         // The disk writes this batch while the next one is prepared.
         let end = env.used_bytes() as u64;

@@ -176,6 +176,8 @@ retcd_shadow_member_usage gauge member_id,resource -
 retcd_shadow_unwatched_voters gauge - -
 retcd_shadow_verified_revision gauge - -
 retcd_replacements_total counter - -
+retcd_memory_limit_bytes gauge share -
+retcd_memory_used_bytes gauge share -
 retcd_request_memory_bytes gauge use -
 retcd_traces_dropped_spans_total counter - -
 retcd_watch_lag_revisions gauge - -

@@ -180,6 +180,10 @@ impl Settings {
                 self.has(Choice::LegacyAccess) && host.program == Program::Current,
                 "--allow-legacy-access",
             ),
+            (
+                self.has(Choice::SmallMemory) && host.program == Program::Current,
+                "--memory-limit-bytes=134217728",
+            ),
         ];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it.to_owned());
         let reads_users =

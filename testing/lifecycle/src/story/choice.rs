@@ -49,6 +49,8 @@ words! {
         /// Observers are started without the raised quota of the voters.
         UnequalQuotas = "unequal-quotas",
         SmallDisk = "small-disk",
+        /// Members of the programs under test have a `--memory-limit-bytes` of 128 MiB.
+        SmallMemory = "small-memory",
         /// Hosts are containers that know each other by name, and get another address at each start.
         Pods = "pods",
         /// Members are 50 ms apart.

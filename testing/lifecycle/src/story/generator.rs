@@ -112,6 +112,9 @@ impl Focus {
             // Any frequent choice would do. A draw of its own would change the story of each seed.
             drawn.push(Choice::LegacyAccess);
         }
+        if drawn.contains(&Choice::FrequentSnapshots) && drawn.contains(&Choice::TruncatedLog) {
+            drawn.push(Choice::SmallMemory);
+        }
         self.complete(setup, drawn)
     }
 

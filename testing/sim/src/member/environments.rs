@@ -144,7 +144,9 @@ impl CommitEnvironment for Around<'_> {
     fn flush_soon(&mut self) {}
 
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
-        machine.install(self.disk.install(index))?;
+        let install =
+            if index.is_multiple_of(2) { StateMachine::install } else { StateMachine::reload };
+        install(machine, self.disk.install(index))?;
         self.local.installed = Some(index);
         self.local.seen_revision = self.reader.revision();
         self.environment.checkers.opened(self.local.id, self.local.flags, self.reader);

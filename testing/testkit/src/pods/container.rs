@@ -1,5 +1,6 @@
 //! A container under `runc`: a read-only root, an ordinary user without capabilities, and limits.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,7 +12,6 @@ use crate::wait::Deadline;
 use crate::{Process, TIMEOUT};
 
 const USER: u32 = 65532;
-const MEMORY_BYTES_MAX: u64 = 2 << 30;
 const THREADS_MAX: u32 = 128;
 /// The root has these directories of the host, for libraries and a shell.
 const SYSTEM_DIRS: [&str; 4] = ["/usr", "/bin", "/lib", "/lib64"];
@@ -70,6 +70,22 @@ impl Container {
         }
     }
 
+    /// Limits reads and writes of the disk that holds `dir`, with either version of control groups.
+    pub(crate) fn limit_disk(&self, dir: &Path, bytes_per_second: u64) -> std::io::Result<()> {
+        let state = std::fs::read(self.file("state").join(&self.name).join("state.json"))?;
+        let groups = &serde_json::from_slice::<Value>(&state)?["cgroup_paths"];
+        let device = dir.metadata()?.dev();
+        let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
+        let Some(group) = groups["blkio"].as_str() else {
+            let limits = format!("{device} rbps={bytes_per_second} wbps={bytes_per_second}");
+            return std::fs::write(format!("{}/io.max", groups[""].as_str().unwrap_or("")), limits);
+        };
+        ["read", "write"].iter().try_for_each(|direction| {
+            let file = format!("{group}/blkio.throttle.{direction}_bps_device");
+            std::fs::write(file, format!("{device} {bytes_per_second}"))
+        })
+    }
+
     fn file(&self, name: &str) -> PathBuf {
         self.pod.dir.path().join(name)
     }
@@ -110,7 +126,7 @@ impl Container {
                 "namespaces": namespaces,
                 "cgroupsPath": self.name,
                 "resources": {
-                    "memory": {"limit": MEMORY_BYTES_MAX},
+                    "memory": {"limit": self.pod.memory_bytes},
                     "pids": {"limit": THREADS_MAX},
                     "cpu": {"quota": 200_000, "period": 100_000},
                 },

@@ -27,6 +27,7 @@ pub use name_server::NameServer;
 use crate::{Process, TIMEOUT, sandbox};
 
 const DOMAIN: &str = "etcd.test.svc.cluster.local";
+const MEMORY_BYTES: u64 = 2 << 30;
 /// The number of Service addresses.
 const SLOTS_MAX: u8 = 64;
 
@@ -111,7 +112,8 @@ impl Pods {
     pub fn add(&self, name: &str, slot: usize, address: Ipv4Addr) -> Pod {
         static PODS_MADE: AtomicU16 = AtomicU16::new(0);
         let link = format!("pod{}", PODS_MADE.fetch_add(1, Ordering::Relaxed));
-        let pod = Pod { dir: TempDir::new().expect("a temporary directory can be made"), link };
+        let dir = TempDir::new().expect("a temporary directory can be made");
+        let pod = Pod { dir, link, memory_bytes: MEMORY_BYTES };
         let (namespace, link) = (pod.namespace(), &pod.link);
         let hosts = format!("127.0.0.1 localhost\n{address} {} {name}\n", Self::host_name(name));
         std::fs::write(pod.dir.path().join("hosts"), hosts).expect("a file can be written");
@@ -155,9 +157,17 @@ impl Pods {
 pub struct Pod {
     dir: TempDir,
     link: String,
+    memory_bytes: u64,
 }
 
 impl Pod {
+    /// Replaces the default memory limit of 2 GiB.
+    #[must_use]
+    pub fn with_memory_limit(mut self, bytes: u64) -> Self {
+        self.memory_bytes = bytes;
+        self
+    }
+
     /// Listens on a port of the pod, for a proxy in front of its program.
     pub fn listen(&self, port: u16) -> TcpListener {
         let bind = || {

@@ -28,7 +28,7 @@ pub(super) use self::forwarder::Forwarder;
 pub(super) use self::keep_alive::KeepAlive;
 use super::Services;
 use crate::calls::metering::{self, Demand, ResponseMeters};
-use crate::calls::{Answer, HeaderKind, decode, guard, mixed_cluster};
+use crate::calls::{Answer, HeaderKind, decode, growth, guard, mixed_cluster};
 use crate::node::Request;
 
 pub(super) async fn grant(
@@ -38,6 +38,7 @@ pub(super) async fn grant(
 ) -> Result<Answer, RpcError> {
     let mut request: pb::LeaseGrantRequest = decode(message)?;
     guard::check_quota(&services.calls, check::charge::LEASE_GRANT).await?;
+    growth::check_lease_grant(&services.calls)?;
     if request.ttl > MAX_TTL_SECS {
         return Err(RpcError::LeaseTtlTooLarge);
     }

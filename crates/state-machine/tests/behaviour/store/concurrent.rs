@@ -122,7 +122,7 @@ fn read_old_ranges(reader: &Reader) -> Option<Vec<KeyValue>> {
 
 fn read_streams(reader: &Reader) -> Option<Vec<KeyValue>> {
     let mut kvs = Vec::new();
-    for chunk in accepted(reader.range_stream(&everything(), 1_000))? {
+    for chunk in accepted(reader.range_stream(&everything(), 1_000, 4_000))? {
         kvs.extend(pb::RangeResponse::decode(&accepted(chunk)?.response.body[..]).unwrap().kvs);
     }
     Some(kvs)

@@ -292,7 +292,7 @@ impl World {
             return;
         }
         let expected = self.model.range(range);
-        let stream = match self.busy.reader().range_stream(range, chunk_bytes) {
+        let stream = match self.busy.reader().range_stream(range, chunk_bytes, 32 << 20) {
             Ok(stream) => stream,
             Err(error) => return assert_eq!(rejected(Err::<(), _>(error)), expected.map(|_| ())),
         };

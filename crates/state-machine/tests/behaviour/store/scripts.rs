@@ -421,8 +421,11 @@ impl goldenscript::Runner for Runner {
                 };
                 get.sort_order = sort_order(order)?;
                 check::range_stream(&get).map_err(|rejection| refusal(&rejection))?;
-                let stream =
-                    self.member.reader().range_stream(&get, *chunk).map_err(read_refusal)?;
+                let stream = self
+                    .member
+                    .reader()
+                    .range_stream(&get, *chunk, 32 << 20)
+                    .map_err(read_refusal)?;
                 for chunk in stream {
                     let chunk = chunk.map_err(read_refusal)?;
                     let part = pb::RangeResponse::decode(&chunk.response.body[..])?;

@@ -38,6 +38,7 @@ mod lost_files;
 mod lost_logs;
 mod member_repair;
 mod membership;
+mod memory;
 mod mixed;
 mod mixed_requests;
 mod moving;

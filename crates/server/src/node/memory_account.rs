@@ -1,0 +1,118 @@
+//! [`MemoryAccount`]: applies the [`MemoryPlan`] to the parts of a running member.
+//!
+//! The plan is made again ten times per second. Requests only read its results from atomics.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use retcd_config::{IndexLimits, MemoryPlan, MemorySettings, MemoryUse, host, logging};
+use retcd_consensus::Memory;
+use retcd_telemetry::metrics::Metrics;
+
+use super::Node;
+
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The limit is read again after this many plans, since Kubernetes resizes running pods.
+const PLANS_PER_LIMIT: usize = 10;
+/// Below the size of a peer's send queue, and enough for a gigabit link with a round trip of 300 ms.
+const WINDOW_BYTES_MAX: usize = 48 << 20;
+
+pub(crate) struct MemoryAccount {
+    settings: MemorySettings,
+    /// False for an embedded member: the resident size includes the program's own memory.
+    owns_process: bool,
+    plan: Mutex<MemoryPlan>,
+    /// The lowest limit among the voters; `u64::MAX` if none is known.
+    voters_limit: AtomicU64,
+}
+
+impl MemoryAccount {
+    pub(crate) fn new(settings: MemorySettings, owns_process: bool) -> Self {
+        let plan = Mutex::new(settings.initial_plan());
+        MemoryAccount { settings, owns_process, plan, voters_limit: u64::MAX.into() }
+    }
+
+    pub(crate) fn plan(&self) -> MemoryPlan {
+        *self.plan.lock()
+    }
+
+    /// The limit that writes must observe, since every voter has to apply them.
+    #[inline]
+    pub(crate) fn voters_limit(&self) -> u64 {
+        self.voters_limit.load(Ordering::Relaxed)
+    }
+
+    fn resident_bytes(&self) -> Option<u64> {
+        self.owns_process.then(host::anonymous_bytes).flatten()
+    }
+}
+
+/// Keeps the shares in step with the limit and the index. Never returns.
+pub(crate) async fn run(node: &Node) {
+    let account = node.local.account();
+    let mut limit = account.plan().limit_bytes;
+    loop {
+        for _ in 0..PLANS_PER_LIMIT {
+            tokio::time::sleep(INTERVAL).await;
+            update(node, limit);
+        }
+        let current = account.settings.limit();
+        if std::mem::replace(&mut limit, current) != current {
+            tracing::info!(limit = logging::size(limit), "the memory limit has changed");
+        }
+    }
+}
+
+/// Makes a plan for this limit, and resizes every share.
+pub(crate) fn update(node: &Node, limit: u64) {
+    let Node { local, reader, .. } = node;
+    let (account, budget) = (local.account(), local.memory());
+    let used = MemoryUse {
+        index_bytes: reader.index_bytes(),
+        cache_bytes: reader.cached_bytes() as u64,
+        request_bytes: budget.total() as u64,
+        resident_bytes: account.resident_bytes().unwrap_or(0),
+    };
+    let plan = account.settings.plan(limit, used);
+    let before = std::mem::replace(&mut *account.plan.lock(), plan);
+    budget.resize(plan.request_bytes, plan.is_exhausted);
+    reader.resize_caches(plan.cache_bytes, plan.history_bytes);
+    reader.limit_answers(budget.largest_request());
+    if let Some(tail) = &node.backup {
+        tail.resize(plan.backup_bytes);
+    }
+    // The storage thread evicts after each flush. Only a sudden shortage cannot wait for the next.
+    if plan.cache_bytes < before.cache_bytes / 8 * 7 && reader.cached_bytes() > plan.cache_bytes {
+        node.database.storage().flush_soon();
+    }
+    let mut raft = node.replica.raft();
+    raft.set_memory(Memory {
+        limit_bytes: limit,
+        capacity_bytes: budget.unwritten_bytes_max() as u64,
+        window_bytes: budget.largest_request().min(WINDOW_BYTES_MAX) as u64,
+    });
+    account.voters_limit.store(raft.memory_limit().unwrap_or(u64::MAX), Ordering::Relaxed);
+}
+
+/// Publishes the use and the size of each share.
+pub(crate) fn sample(node: &Node, metrics: &Metrics) {
+    let Node { local, reader, .. } = node;
+    let (account, budget) = (local.account(), local.memory());
+    let plan = account.plan();
+    let index_limit = IndexLimits::of(plan.limit_bytes.min(account.voters_limit())).for_keys();
+    let log_bytes = node.replica.raft().log_bytes();
+    let backup_bytes = node.backup.as_ref().map_or(0, |tail| tail.bytes());
+    for (share, used, limit) in [
+        ("process", account.resident_bytes().unwrap_or(0), plan.limit_bytes),
+        ("index", reader.index_bytes(), index_limit),
+        ("cache", reader.cached_bytes() as u64, plan.cache_bytes as u64),
+        ("history", reader.history_bytes() as u64, plan.history_bytes as u64),
+        ("requests", budget.total() as u64, plan.request_bytes as u64),
+        ("log", log_bytes, budget.unwritten_bytes_max() as u64),
+        ("backup", backup_bytes as u64, plan.backup_bytes as u64),
+    ] {
+        metrics.memory_used_bytes.with([share]).set_count(used);
+        metrics.memory_limit_bytes.with([share]).set_count(limit);
+    }
+}

@@ -1,0 +1,164 @@
+//! Memory of the state machine: what the index takes, and the limits of its caches.
+//!
+//! The index's size is computed from counters, not measured. So it is cheap, and members with the
+//! same keys arrive at the same figure.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use retcd_api::etcdserverpb as pb;
+use retcd_api::etcdserverpb::request_op::Request;
+
+use crate::machine::Config;
+use crate::mvcc::cost;
+use crate::reader::Reader;
+use crate::store::Store;
+
+/// A key in the index, without its name.
+const KEY_BYTES: u64 = 88;
+/// A version other than the newest, and the list that a key needs for those.
+const VERSION_BYTES: u64 = 24;
+const VERSION_LIST_BYTES: u64 = 48;
+/// A record in the history tail, without its data.
+pub(crate) const RECORD_BYTES: usize = 96;
+/// What a deleted key takes until it is flushed: its version, its record, a page entry and a watch
+/// event. The last three each hold a copy of the key.
+const DELETION_BYTES: u64 = 280;
+const DELETION_KEY_COPIES: u64 = 3;
+
+/// The limits that may change while the member runs. They begin as the [`Config`] says.
+#[derive(Debug)]
+pub(crate) struct MemoryLimits {
+    cache: AtomicUsize,
+    history: AtomicUsize,
+    answer: AtomicUsize,
+}
+
+impl MemoryLimits {
+    pub(crate) fn new(config: &Config) -> Self {
+        MemoryLimits {
+            cache: config.cache_bytes.into(),
+            history: config.history_bytes.into(),
+            answer: config.answer_bytes_max.into(),
+        }
+    }
+
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.cache.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn history_bytes(&self) -> usize {
+        self.history.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn answer_bytes(&self) -> usize {
+        self.answer.load(Ordering::Relaxed)
+    }
+}
+
+impl Store {
+    /// Errs on the high side: the index stores a common prefix of adjacent keys once.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        let keys = self.index.len() as u64;
+        let older = self.sizes.records.saturating_sub(keys);
+        keys * KEY_BYTES
+            + self.sizes.key_bytes
+            + older * VERSION_BYTES
+            + older.min(keys) * VERSION_LIST_BYTES
+    }
+
+    fn growth_by_put(&self, put: &pb::PutRequest) -> Growth {
+        Growth {
+            adds_keys: self.index.get(&put.key).is_none(),
+            adds_versions: true,
+            ..Growth::default()
+        }
+    }
+
+    fn growth_by_delete(&self, delete: &pb::DeleteRangeRequest) -> Growth {
+        let key_bytes = self.sizes.key_bytes / self.index.len().max(1) as u64;
+        Growth {
+            adds_keys: false,
+            adds_versions: false,
+            deleted_keys: cost::keys(self, &delete.key, &delete.range_end),
+            bytes_per_deleted_key: DELETION_BYTES + DELETION_KEY_COPIES * key_bytes,
+        }
+    }
+
+    /// Counts both branches.
+    fn growth_by_txn(&self, txn: &pb::TxnRequest) -> Growth {
+        let parts = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
+            Some(Request::RequestPut(put)) => self.growth_by_put(put),
+            Some(Request::RequestDeleteRange(delete)) => self.growth_by_delete(delete),
+            Some(Request::RequestTxn(nested)) => self.growth_by_txn(nested),
+            Some(Request::RequestRange(_)) | None => Growth::default(),
+        });
+        let mut all = parts.fold(Growth::default(), |all, part| Growth {
+            adds_keys: all.adds_keys || part.adds_keys,
+            adds_versions: all.adds_versions || part.adds_versions,
+            deleted_keys: all.deleted_keys + part.deleted_keys,
+            bytes_per_deleted_key: all.bytes_per_deleted_key.max(part.bytes_per_deleted_key),
+        });
+        all.deleted_keys = all.deleted_keys.min(self.index.live_len());
+        all
+    }
+}
+
+/// How a write would enlarge the memory, if it were applied now.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Growth {
+    pub adds_keys: bool,
+    pub adds_versions: bool,
+    pub deleted_keys: u64,
+    pub bytes_per_deleted_key: u64,
+}
+
+/// # Memory
+///
+/// Only the methods about growth lock the store.
+impl Reader {
+    /// The memory of the key index and the leases, which cannot be evicted.
+    #[inline]
+    pub fn index_bytes(&self) -> u64 {
+        let gauges = &self.shared.gauges;
+        gauges.index_bytes.load(Ordering::Relaxed) + gauges.lease_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Bytes of the values in memory.
+    pub fn cached_bytes(&self) -> usize {
+        self.shared.gauges.cached_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The memory of the flushed records that are kept for watchers.
+    pub fn history_bytes(&self) -> usize {
+        self.shared.gauges.history_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The memory of the changes that are not on disk yet.
+    #[inline]
+    pub fn unwritten_bytes(&self) -> usize {
+        self.shared.gauges.unwritten_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Replaces the sizes of the same names in the [`Config`]. The next eviction applies them.
+    pub fn resize_caches(&self, cache_bytes: usize, history_bytes: usize) {
+        self.shared.memory.cache.store(cache_bytes, Ordering::Relaxed);
+        self.shared.memory.history.store(history_bytes, Ordering::Relaxed);
+    }
+
+    /// Replaces [`Config::answer_bytes_max`].
+    pub fn limit_answers(&self, bytes: usize) {
+        self.shared.memory.answer.store(bytes, Ordering::Relaxed);
+    }
+
+    pub fn growth_by_put(&self, put: &pb::PutRequest) -> Growth {
+        self.shared.store.read().growth_by_put(put)
+    }
+
+    pub fn growth_by_delete(&self, delete: &pb::DeleteRangeRequest) -> Growth {
+        self.shared.store.read().growth_by_delete(delete)
+    }
+
+    pub fn growth_by_txn(&self, txn: &pb::TxnRequest) -> Growth {
+        self.shared.store.read().growth_by_txn(txn)
+    }
+}

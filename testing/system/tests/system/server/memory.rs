@@ -1,0 +1,140 @@
+//! Members with a small memory limit: they refuse or delay work, and stay within the limit.
+
+use std::ops::Range;
+
+use retcd_api::etcdserverpb::kv_client::KvClient;
+use retcd_api::etcdserverpb::request_op::Request::RequestPut;
+use retcd_api::etcdserverpb::{self as pb};
+use retcd_testkit::fixture::{assert_status, etcdctl_of};
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, Process, http};
+use tokio::task::JoinSet;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::lagging_members::SHORT_LOG;
+
+const KEY_BYTES: u64 = 20;
+const KEYS_PER_TXN: u64 = 125;
+const SMALLEST_LIMIT: &str = "--memory-limit-bytes=67108864";
+const INDEX: &str = "retcd_memory_used_bytes{share=\"index\"}";
+
+fn key(number: u64) -> bytes::Bytes {
+    format!("k/{number:018}").into()
+}
+
+fn put(number: u64, value_bytes: usize) -> pb::PutRequest {
+    pb::PutRequest { key: key(number), value: vec![7; value_bytes].into(), ..Default::default() }
+}
+
+fn delete(keys: Range<u64>) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { key: key(keys.start), range_end: key(keys.end), prev_kv: false }
+}
+
+/// Adds keys until a write is refused. Returns their number and the refusal.
+async fn fill(client: &mut KvClient<Channel>) -> (u64, Status) {
+    let mut count = 0;
+    loop {
+        let op = |number| pb::RequestOp { request: Some(RequestPut(put(number, 10))) };
+        let success = (count..count + KEYS_PER_TXN).map(op).collect();
+        match client.txn(pb::TxnRequest { success, ..Default::default() }).await {
+            Ok(_) => count += KEYS_PER_TXN,
+            Err(status) => return (count, status),
+        }
+        assert!(count < 1_000_000, "no write is refused");
+    }
+}
+
+fn anonymous_bytes(process: &Process) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
+    kib.unwrap().trim().parse::<u64>().unwrap() << 10
+}
+
+#[tokio::test]
+async fn the_formula_of_the_sizing_page_gives_the_number_of_keys() {
+    const KEYS: u64 = 300_000;
+    let page = include_str!("../../../../../docs/deploy/sizing.md");
+    assert!(page.contains("limit = 64 MiB + 4/3 × index"));
+    assert!(page.contains("index = keys × (88 + key length)"));
+    let limit = (64 << 20) + KEYS * (88 + KEY_BYTES) * 4 / 3;
+    let plan = Plan::new(1).with_args(&[&format!("--memory-limit-bytes={limit}")]);
+    let mut cluster = Cluster::start(plan).await;
+    let (count, refusal) = fill(&mut KvClient::new(cluster.channel(0))).await;
+    assert!((KEYS..=KEYS + KEYS_PER_TXN).contains(&count), "{count} keys: {refusal}");
+    assert!(anonymous_bytes(cluster.process(0)) < limit / 8 * 7);
+
+    let index_bytes = http::metric(&cluster.endpoint(0), INDEX);
+    cluster.restart(0).await;
+    etcdctl_of(&cluster, 0).expect(&["defrag", "--command-timeout=60s"]);
+    assert_eq!(http::metric(&cluster.endpoint(0), INDEX), index_bytes);
+    assert!(anonymous_bytes(cluster.process(0)) < limit / 8 * 7);
+}
+
+#[tokio::test]
+async fn every_member_refuses_keys_that_the_smallest_voter_cannot_hold() {
+    let small = MemberPlan::new().with_args(&[SMALLEST_LIMIT]);
+    let mut cluster =
+        Cluster::start(Plan::of(vec![MemberPlan::new(), MemberPlan::new(), small])).await;
+    let limit = "retcd_memory_limit_bytes{share=\"index\"}";
+    cluster
+        .until("the limit is known", async |it| http::metric(&it.endpoint(0), limit) == 8 << 20)
+        .await;
+    let mut client = KvClient::new(cluster.channel(0));
+    let (count, refusal) = fill(&mut client).await;
+    assert_eq!(refusal.code(), Code::ResourceExhausted);
+    assert!(refusal.message().contains("memory limit of 67 MB"), "{refusal}");
+    let doctor = etcdctl_of(&cluster, 0).run(&["doctor", "--no-hashes"]);
+    assert!(format!("{doctor:?}").contains("of the memory that"), "{doctor:?}");
+
+    client.put(put(0, 10)).await.unwrap();
+    let too_many = client.delete_range(delete(0..count)).await.unwrap_err();
+    assert!(too_many.message().contains("delete at most"), "{too_many}");
+    let deleted = client.delete_range(delete(0..count / 4)).await.unwrap().into_inner();
+    assert_status(client.put(put(count, 10)).await, Code::ResourceExhausted, refusal.message());
+    let revision =
+        client.put(put(count - 1, 10)).await.unwrap().into_inner().header.unwrap().revision;
+    assert!(revision > deleted.header.unwrap().revision);
+    client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    client.put(put(count, 10)).await.unwrap();
+}
+
+#[tokio::test]
+async fn large_puts_beyond_the_request_budget_wait_and_are_served() {
+    let cluster = Cluster::start(Plan::new(1).with_args(&["--memory-limit-bytes=134217728"])).await;
+    let (channel, mut puts) = (cluster.channel(0), JoinSet::new());
+    for number in 0..50 {
+        let mut client = KvClient::new(channel.clone());
+        puts.spawn(async move { client.put(put(number, 1_000_000)).await.unwrap() });
+    }
+    puts.join_all().await;
+}
+
+#[tokio::test]
+async fn a_member_without_memory_for_two_indexes_installs_a_snapshot() {
+    // The full cache leaves no memory for a second index.
+    let flags = [SMALLEST_LIMIT, "--experimental-value-cache-bytes=100000000"];
+    let mut cluster =
+        Cluster::start(Plan::new(3).with_args(&SHORT_LOG).with_args(&flags).with_links()).await;
+    let leader = cluster.leader().await;
+    let lagging = cluster.others(&[leader])[0];
+    let mut client = KvClient::new(cluster.channel(leader));
+    for number in 0..200 {
+        client.put(put(number, 100_000)).await.unwrap();
+    }
+    cluster.serving(lagging).await;
+    cluster.links().between(&[lagging], &cluster.others(&[lagging]), Fault::Refused);
+    for number in 200..600 {
+        client.put(put(number, 10)).await.unwrap();
+    }
+    cluster.links().heal();
+    cluster.process(lagging).expect("applied snapshot", CLUSTER_TIMEOUT);
+    cluster.serving(lagging).await;
+    let all = pb::RangeRequest {
+        key: key(0),
+        range_end: key(600),
+        count_only: true,
+        ..Default::default()
+    };
+    let response = KvClient::new(cluster.channel(lagging)).range(all).await.unwrap();
+    assert_eq!(response.into_inner().count, 600);
+}

@@ -1,0 +1,182 @@
+//! Three members in pods with memory limits. A member that exits is counted and started again.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use retcd_testkit::{CLUSTER_TIMEOUT, Process, clean_command};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use super::Outcome;
+use super::clients::Clients;
+use super::round::{Event, Round};
+use crate::hosts::Hosts;
+
+const POLL: Duration = Duration::from_millis(50);
+/// How long a member stays down after it was killed for memory.
+const BACKOFF: Duration = Duration::from_secs(2);
+/// How long an event lasts.
+const OUTAGE: Duration = Duration::from_secs(5);
+const SLOW_DISK_BYTES_PER_SECOND: u64 = 10_000_000;
+/// Few entries are retained, so that a member that returns often needs a snapshot.
+const FLAGS: [&str; 2] = ["--snapshot-count=5000", "--snapshot-catchup-entries=1000"];
+/// etcd ignores these variables.
+const BACKUP: [(&str, &str); 3] = [
+    ("ETCD_BACKUP_COPY_INTERVAL", "2m"),
+    ("ETCD_BACKUP_MAX_AGE", "5m"),
+    ("ETCD_BACKUP_MAX_COPIES", "2"),
+];
+
+enum Member {
+    Running(Process),
+    DownUntil(Instant),
+}
+
+/// The fields are dropped in order: clients, processes, and then their disks.
+pub(super) struct Cluster {
+    runtime: Runtime,
+    clients: Arc<Clients>,
+    members: [Member; 3],
+    hosts: Hosts,
+    backup: TempDir,
+    binary: PathBuf,
+    outcome: Outcome,
+}
+
+impl Cluster {
+    /// `limits` are in MiB.
+    pub(super) fn start(binary: &Path, limits: [u64; 3]) -> anyhow::Result<Self> {
+        ensure!(binary.is_file(), "{} does not exist", binary.display());
+        let mut hosts = Hosts::new(false);
+        hosts.memory_limits = Some(limits.map(|limit| limit << 20));
+        let runtime = Runtime::new()?;
+        let clients = Arc::new(runtime.block_on(async { Clients::new(&hosts) })?);
+        let mut cluster = Cluster {
+            runtime,
+            clients: clients.clone(),
+            members: [(); 3].map(|()| Member::DownUntil(Instant::now())),
+            hosts,
+            backup: TempDir::new()?,
+            binary: binary.to_owned(),
+            outcome: Outcome::default(),
+        };
+        ensure!(
+            cluster.settle(CLUSTER_TIMEOUT),
+            "no cluster forms:\n{}",
+            cluster.outcome.last_exit
+        );
+        for slot in 0..3 {
+            cluster.runtime.spawn(clients.clone().keep_lease(slot));
+        }
+        Ok(cluster)
+    }
+
+    pub(super) fn run(&mut self, round: Round, settle_timeout: Duration) -> Outcome {
+        let (began, target) = (Instant::now(), round.target);
+        match round.event {
+            Event::SlowDisk => self.limit_disk(target, SLOW_DISK_BYTES_PER_SECOND),
+            Event::CatchUp => self.members[target] = Member::DownUntil(began + OUTAGE),
+            Event::Pause => self.process(target).into_iter().for_each(Process::pause),
+            Event::Nothing
+            | Event::Restart
+            | Event::Defragmentation
+            | Event::Snapshot
+            | Event::Leadership => {}
+        }
+        let load = self.runtime.spawn(self.clients.clone().run(round));
+        self.supervise_until(|| began.elapsed() >= OUTAGE / 5);
+        if round.event == Event::Restart {
+            self.members[target] = Member::DownUntil(began);
+        }
+        self.supervise_until(|| began.elapsed() >= OUTAGE);
+        self.process(target).into_iter().for_each(Process::resume);
+        self.supervise_until(|| load.is_finished());
+        self.runtime.block_on(load).expect("no client panics");
+        if round.event == Event::SlowDisk {
+            self.limit_disk(target, 1 << 40);
+        }
+        self.outcome.unsettled += u64::from(!self.settle(settle_timeout));
+        let Outcome { kills, peaks, unsettled, last_exit, .. } = std::mem::take(&mut self.outcome);
+        Outcome { kills, peaks, unsettled, last_exit, ..self.clients.take_outcome() }
+    }
+
+    pub(super) fn verify_backup(&mut self, etcdutl: &Path) -> anyhow::Result<()> {
+        for member in &mut self.members {
+            if let Member::Running(process) = member {
+                process.terminate();
+                process.wait(CLUSTER_TIMEOUT);
+            }
+        }
+        let mut verify = clean_command(etcdutl);
+        let output = verify.args(["backup", "verify"]).arg(self.backup.path()).output()?;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        ensure!(output.status.success(), "the backup is not restorable: {text}");
+        Ok(())
+    }
+
+    fn process(&self, slot: usize) -> Option<&Process> {
+        match &self.members[slot] {
+            Member::Running(process) => Some(process),
+            Member::DownUntil(_) => None,
+        }
+    }
+
+    fn limit_disk(&self, slot: usize, bytes_per_second: u64) {
+        let dir = self.hosts.servers[slot].dir();
+        if let Some(Err(error)) = self.process(slot).map(|it| it.limit_disk(dir, bytes_per_second))
+        {
+            println!("  skipped: cannot limit the disk of m{slot}: {error}");
+        }
+    }
+
+    /// Returns true once all members serve linearizable reads.
+    fn settle(&mut self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
+        let reads = self.runtime.spawn(self.clients.clone().read_at_all_members());
+        self.supervise_until(|| reads.is_finished() || Instant::now() >= deadline);
+        let has_settled = reads.is_finished();
+        reads.abort();
+        has_settled
+    }
+
+    fn supervise_until(&mut self, is_done: impl Fn() -> bool) {
+        loop {
+            (0..3).for_each(|slot| self.supervise(slot));
+            if is_done() {
+                return;
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    fn supervise(&mut self, slot: usize) {
+        match &mut self.members[slot] {
+            Member::Running(process) => {
+                let peak = &mut self.outcome.peaks[slot];
+                *peak = anonymous_mebibytes(process).unwrap_or(0).max(*peak);
+                if let Some(status) = process.ended() {
+                    self.outcome.kills[slot] += 1;
+                    self.outcome.last_exit =
+                        format!("m{slot} ended, {status}:\n{}", process.last_lines(5));
+                    self.members[slot] = Member::DownUntil(Instant::now() + BACKOFF);
+                }
+            }
+            Member::DownUntil(time) if *time <= Instant::now() => {
+                let (mut command, backup) =
+                    (self.hosts.command(&self.binary, slot), self.backup.path());
+                command.args(FLAGS).envs(BACKUP).env("ETCD_BACKUP_URL", backup);
+                let process = self.hosts.start(slot, command, Some(backup), Duration::ZERO);
+                self.members[slot] = Member::Running(process);
+            }
+            Member::DownUntil(_) => {}
+        }
+    }
+}
+
+fn anonymous_mebibytes(process: &Process) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).ok()?;
+    let size = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"))?;
+    Some(size.trim().parse::<u64>().ok()? >> 10)
+}
