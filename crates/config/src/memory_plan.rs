@@ -54,6 +54,8 @@ pub struct MemoryPlan {
     /// Recent changes for watchers. Those that lag further read from the disk.
     pub history_bytes: usize,
     pub request_bytes: usize,
+    /// The largest response to a write, which is built in one piece.
+    pub write_response_bytes: usize,
     /// Entries that wait for the backup.
     pub backup_bytes: usize,
     /// The process is about to reach the limit, so new connections and watchers must wait.
@@ -100,6 +102,7 @@ impl MemorySettings {
             cache_bytes: size(cache),
             history_bytes: size((cache / 8).clamp(HISTORY_BYTES.0.min(free / 32), HISTORY_BYTES.1)),
             request_bytes: size(requests),
+            write_response_bytes: size(requests.max(REQUEST_BYTES) / 4),
             backup_bytes: size((free / 8).clamp(BACKUP_BYTES.0, BACKUP_BYTES.1)),
             is_exhausted: used.resident_bytes > limit / 10 * 9,
         }
@@ -113,11 +116,13 @@ pub struct IndexLimits {
 }
 
 impl IndexLimits {
+    #[inline]
     pub fn of(limit: u64) -> Self {
         IndexLimits { limit }
     }
 
     /// From this size on, writes that add keys are refused.
+    #[inline]
     pub fn for_keys(self) -> u64 {
         (self.limit.saturating_sub(WORKING_BYTES) / 4 * 3).max(self.limit / 8)
     }
@@ -127,12 +132,19 @@ impl IndexLimits {
         self.for_keys() + self.spare_bytes() / 4
     }
 
+    /// What the apply of one entry may take beside an index of this size.
+    #[inline]
+    pub fn for_entry(self, index_bytes: u64) -> u64 {
+        self.free_bytes(index_bytes) / 3 * 2
+    }
+
     /// The memory that is free when the index is full.
     pub fn spare_bytes(self) -> u64 {
         self.free_bytes(self.for_keys())
     }
 
     /// The memory that an index of this size leaves for the other shares.
+    #[inline]
     pub fn free_bytes(self, index_bytes: u64) -> u64 {
         (self.limit / 8 * 7).saturating_sub(BASE_BYTES + index_bytes)
     }

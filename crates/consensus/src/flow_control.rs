@@ -25,6 +25,9 @@ use crate::node::Node;
 /// An arbiter is meant to run in very little memory.
 const ARBITER_WINDOW_BYTES: u64 = 2 << 20;
 
+/// The credit for proposals until the first heartbeat of a new leader, which may have little memory.
+const FIRST_CREDIT_BYTES: u64 = 1 << 20;
+
 /// The memory of a member, as far as replication depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
@@ -50,7 +53,7 @@ pub(crate) struct FlowControl {
 impl FlowControl {
     pub(crate) fn leader_changed(&mut self) {
         self.followers.clear();
-        self.leaders_credit = None;
+        self.leaders_credit = self.memory.map(|_| FIRST_CREDIT_BYTES);
     }
 
     /// The smaller of a peer's credit and this member's window.
@@ -108,6 +111,10 @@ impl Node {
         self.flow.memory = Some(memory);
     }
 
+    pub fn memory(&self) -> Option<Memory> {
+        self.flow.memory
+    }
+
     /// Sets the memory of the applied changes that the database lacks.
     pub fn set_unwritten_bytes(&mut self, bytes: usize) {
         self.flow.unwritten_bytes = bytes as u64;
@@ -120,7 +127,8 @@ impl Node {
 
     /// The most bytes of this member's own proposals that may wait for their apply.
     pub fn proposal_window_bytes(&self) -> usize {
-        usize::try_from(self.flow.window(self.flow.leaders_credit)).unwrap_or(usize::MAX)
+        let credit = self.flow.leaders_credit.filter(|_| !self.is_leader());
+        usize::try_from(self.flow.window(credit)).unwrap_or(usize::MAX)
     }
 
     /// The approximate size of the entries in memory.
@@ -132,12 +140,18 @@ impl Node {
     /// without any further append.
     pub fn is_overloaded(&self) -> bool {
         let Some(memory) = self.flow.memory else { return false };
-        let held = if self.is_leader() {
+        if self.is_leader() {
+            return self.held_bytes(u64::MAX) > memory.capacity_bytes + 2 * memory.window_bytes;
+        }
+        // These are copied into the WAL's buffer.
+        let unsynced = self.bytes_after(self.persisted_index());
+        // Entries of an earlier term are committed only together with one of the leader's term.
+        let held = if self.term_of(self.last_index()) == Some(self.term()) {
             self.held_bytes(u64::MAX)
         } else {
-            self.held_bytes(self.logged_index()) + self.bytes_after(self.persisted_index())
+            self.held_bytes(self.logged_index()) + unsynced
         };
-        held > memory.capacity_bytes + 2 * memory.window_bytes
+        held > memory.capacity_bytes + memory.window_bytes || unsynced > memory.window_bytes / 2 * 3
     }
 
     /// The credit for entries after `index`.

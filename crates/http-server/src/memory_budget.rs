@@ -236,9 +236,13 @@ impl MemoryBudget {
         Ok(Reservation { budget: Arc::clone(self), by, bytes })
     }
 
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.has_waiters.load(Ordering::SeqCst)
+    }
+
     /// Passes free memory to the waiters.
     fn grant_waiting(&self) {
-        if !self.has_waiters.load(Ordering::SeqCst) {
+        if !self.has_waiters() {
             return;
         }
         let waiters = &mut self.queue.lock().waiters;

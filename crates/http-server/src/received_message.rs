@@ -74,6 +74,8 @@ pub struct OnlyMessage {
     budget: Arc<MemoryBudget>,
     memory: ReceivedMemory,
     received: usize,
+    /// The value of `received` at the last [check](Self::check_stalled) with a reservation.
+    checked: usize,
     message: Option<Bytes>,
     /// The length with the prefix; 0 while it is unknown.
     announced: usize,
@@ -89,6 +91,7 @@ impl OnlyMessage {
             budget,
             memory: ReceivedMemory::default(),
             received: 0,
+            checked: 0,
             message: None,
             announced: 0,
             window_bytes: None,
@@ -109,6 +112,12 @@ impl OnlyMessage {
             self.memory = ReceivedMemory { reserved: Some(reserved?), bytes: self.announced };
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Whether the message has held memory since the last call, and nothing of it has arrived.
+    pub(crate) fn check_stalled(&mut self) -> bool {
+        self.memory.reserved.is_some()
+            && std::mem::replace(&mut self.checked, self.received) == self.received
     }
 
     /// The announced bytes that have not arrived.

@@ -49,6 +49,7 @@ use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::Wal;
 
 pub use self::apply::Apply;
+use self::apply::ApplyLimit;
 use self::grouping::{Grouping, Wait};
 use self::window::ProposalWindow;
 use crate::environment::CommitEnvironment;
@@ -59,8 +60,8 @@ use crate::requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};
 
 /// The refusal of writes while the disk of the log is full.
 pub const LOG_IS_FULL: &str = "etcdserver: no space left on this member's disk for its log";
-/// The retry interval of proposals during a leader transfer, or while their window is full. Only
-/// local state is polled.
+/// The retry interval of proposals during a leader transfer or while their window is full, and of
+/// entries that wait for a flush. Only local state is polled.
 const HELD_POLL: Duration = Duration::from_millis(10);
 
 /// What is left to do after a turn.
@@ -140,6 +141,7 @@ pub struct CommitLoop<R> {
     window: ProposalWindow,
     /// How much applied data may stay in Raft's log, and how much may wait for a flush.
     batch_bytes: usize,
+    apply_limit: ApplyLimit,
 }
 
 /// By request id.
@@ -190,6 +192,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             log: MemoryLog::new(settings.catch_up_entries),
             window: ProposalWindow::default(),
             batch_bytes: usize::MAX,
+            apply_limit: ApplyLimit::NONE,
             settings,
         }
     }
@@ -309,7 +312,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
             self.replica.write_ended();
         }
         let (has_unwritten, batch_slots) = (self.writer.has_unwritten(), self.batch_slots);
-        let due = self.due.into_iter().chain(paced_until).min();
+        let apply_due =
+            (!self.committed.is_empty() && !self.is_applying()).then(|| now + HELD_POLL);
+        let due = self.due.into_iter().chain(paced_until).chain(apply_due).min();
         Ok(Progress::Idle { has_unwritten, due, batch_slots })
     }
 
@@ -396,6 +401,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         self.propose(&mut raft, requests, now, environment);
         self.run_commands(&mut raft, requests, environment);
         self.send_commit_index(&mut raft, now);
+        self.limit_apply(&raft, environment);
         // A received database is installed as soon as it is written, so the entries before it must be applied by then.
         let must_wait = raft.is_restoring() && (self.is_applying() || self.has_to_apply());
         let output = (raft.has_output() && !must_wait).then(|| raft.take_output());

@@ -95,6 +95,9 @@ pub trait CommitEnvironment: Environment {
     /// Schedules a flush of the applied state to the database.
     fn flush_soon(&mut self);
 
+    /// Whether a flush may need free space that only later entries provide, such as a compaction.
+    fn is_disk_full(&self) -> bool;
+
     /// Replaces the database by the one that was received for the Raft snapshot at `index`, and has `machine` read it.
     ///
     /// # Errors

@@ -10,7 +10,6 @@ use retcd_api::walpb;
 use retcd_config::Config;
 use retcd_consensus::InitialState;
 use retcd_conversion::Origin;
-use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_storage::backend::{self, LmdbBackend};
@@ -277,7 +276,7 @@ pub fn state_machine_config(config: &Config, holds_keys: bool) -> retcd_state_ma
             checkpoint_interval: CHECKPOINT_INTERVAL,
             revoke_retry: config.request_timeout(),
         },
-        answer_bytes_max: MemoryBudget::new(plan.request_bytes).largest_request(),
+        answer_bytes_max: plan.write_response_bytes,
         learners_max: config.learners_max(),
         token_ttl: config.auth_token_ttl,
         holds_keys,

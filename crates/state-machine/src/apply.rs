@@ -208,7 +208,9 @@ impl<'l> Applier<'_, 'l> {
 
     /// The keys that a request visits.
     fn cost(&self, request: &pb::InternalRaftRequest) -> u64 {
-        if let Some(txn) = &request.txn {
+        if let Some(put) = &request.put {
+            cost::put(self.store, put)
+        } else if let Some(txn) = &request.txn {
             cost::txn(self.store, txn)
         } else if let Some(delete) = &request.delete_range {
             cost::keys(self.store, &delete.key, &delete.range_end)

@@ -91,6 +91,49 @@ pub fn txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), Rejection> {
     Ok(())
 }
 
+/// Counts the comparisons and operations of an encoded transaction, including nested ones.
+/// Malformed parts are left to the decoder.
+///
+/// # Errors
+/// One of its own three lists is longer than `ops_max`.
+pub fn encoded_txn(txn: &[u8], ops_max: usize) -> Result<usize, Rejection> {
+    /// The numbers of `success` and `failure` in a `TxnRequest`, and of `request_txn` in those.
+    const BRANCHES: [u32; 2] = [2, 3];
+    const NESTED: u32 = 4;
+    let mut lengths = [0; 4];
+    for (number, _) in message_fields(txn).filter(|(number, _)| *number <= 3) {
+        lengths[number as usize] += 1;
+    }
+    if lengths.into_iter().any(|length| length > ops_max) {
+        return Err(Rejection::TooManyOps { limit: ops_max });
+    }
+    let (mut count, mut txns) = (0, vec![txn]);
+    while let Some(txn) = txns.pop() {
+        for (number, op) in message_fields(txn) {
+            count += 1;
+            if BRANCHES.contains(&number) {
+                txns.extend(message_fields(op).filter(|it| it.0 == NESTED).map(|it| it.1));
+            }
+        }
+    }
+    Ok(count)
+}
+
+/// The length-delimited fields of a message with their numbers, up to the first malformed field.
+fn message_fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+    std::iter::from_fn(move || {
+        loop {
+            let (number, kind) = decode_key(&mut message).ok()?;
+            if kind == WireType::LengthDelimited {
+                let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+                return Some((number, message.split_off(..length)?));
+            }
+            skip_field(kind, number, &mut message, DecodeContext::default()).ok()?;
+        }
+    })
+}
+
 fn txn_ops(request: &pb::TxnRequest, ops_max: usize, limit: usize) -> Result<(), Rejection> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
     let Some(left) = ops_max.checked_sub(ops) else { return Err(Rejection::TooManyOps { limit }) };

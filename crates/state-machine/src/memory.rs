@@ -13,15 +13,14 @@ use crate::mvcc::cost;
 use crate::reader::Reader;
 use crate::store::Store;
 
-/// A key in the index, without its name.
-const KEY_BYTES: u64 = 88;
-/// A version other than the newest, and the list that a key needs for those.
+/// A key in the index with its list of versions, without its name.
+const KEY_BYTES: u64 = 136;
+/// A version other than the newest.
 const VERSION_BYTES: u64 = 24;
-const VERSION_LIST_BYTES: u64 = 48;
 /// A record in the history tail, without its data.
 pub(crate) const RECORD_BYTES: usize = 96;
-/// What a deleted key takes until it is flushed: its version, its record, a page entry and a watch
-/// event. The last three each hold a copy of the key.
+/// What a deleted key takes until it is flushed: its record, a page entry and a watch event. Each
+/// also holds a copy of the key.
 const DELETION_BYTES: u64 = 280;
 const DELETION_KEY_COPIES: u64 = 3;
 
@@ -56,32 +55,34 @@ impl MemoryLimits {
 }
 
 impl Store {
-    /// Errs on the high side: the index stores a common prefix of adjacent keys once.
+    /// Errs on the high side: the index stores a common prefix of adjacent keys once. The tombstone
+    /// of each live key is counted in advance, so that a full index can still be emptied.
     pub(crate) fn index_bytes(&self) -> u64 {
         let keys = self.index.len() as u64;
-        let older = self.sizes.records.saturating_sub(keys);
-        keys * KEY_BYTES
-            + self.sizes.key_bytes
-            + older * VERSION_BYTES
-            + older.min(keys) * VERSION_LIST_BYTES
+        let versions = self.sizes.records.saturating_sub(keys) + self.index.live_len();
+        keys * KEY_BYTES + self.sizes.key_bytes + versions * VERSION_BYTES
+    }
+
+    pub(crate) fn bytes_per_deleted_key(&self) -> u64 {
+        let key_bytes = self.sizes.key_bytes / self.index.len().max(1) as u64;
+        DELETION_BYTES + DELETION_KEY_COPIES * key_bytes
     }
 
     fn growth_by_put(&self, put: &pb::PutRequest) -> Growth {
+        let entry = self.index.get(&put.key);
+        let copied = entry.filter(|_| put.ignore_value);
         Growth {
-            adds_keys: self.index.get(&put.key).is_none(),
+            adds_keys: entry.is_none_or(|entry| put.lease != 0 && entry.lease() == 0),
             adds_versions: true,
-            ..Growth::default()
+            attaches_keys: put.lease != 0 && entry.is_none_or(|entry| entry.lease() != put.lease),
+            copied_bytes: copied.map_or(0, |entry| entry.newest.put_bytes()),
+            deleted_keys: 0,
         }
     }
 
     fn growth_by_delete(&self, delete: &pb::DeleteRangeRequest) -> Growth {
-        let key_bytes = self.sizes.key_bytes / self.index.len().max(1) as u64;
-        Growth {
-            adds_keys: false,
-            adds_versions: false,
-            deleted_keys: cost::keys(self, &delete.key, &delete.range_end),
-            bytes_per_deleted_key: DELETION_BYTES + DELETION_KEY_COPIES * key_bytes,
-        }
+        let deleted_keys = cost::keys(self, &delete.key, &delete.range_end);
+        Growth { deleted_keys, ..Growth::default() }
     }
 
     /// Counts both branches.
@@ -95,8 +96,9 @@ impl Store {
         let mut all = parts.fold(Growth::default(), |all, part| Growth {
             adds_keys: all.adds_keys || part.adds_keys,
             adds_versions: all.adds_versions || part.adds_versions,
+            attaches_keys: all.attaches_keys || part.attaches_keys,
+            copied_bytes: all.copied_bytes + part.copied_bytes,
             deleted_keys: all.deleted_keys + part.deleted_keys,
-            bytes_per_deleted_key: all.bytes_per_deleted_key.max(part.bytes_per_deleted_key),
         });
         all.deleted_keys = all.deleted_keys.min(self.index.live_len());
         all
@@ -106,10 +108,13 @@ impl Store {
 /// How a write would enlarge the memory, if it were applied now.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Growth {
+    /// To the index, or to the keys of all leases.
     pub adds_keys: bool,
     pub adds_versions: bool,
+    pub attaches_keys: bool,
+    /// The size of the stored values that it writes again.
+    pub copied_bytes: u64,
     pub deleted_keys: u64,
-    pub bytes_per_deleted_key: u64,
 }
 
 /// # Memory
@@ -121,6 +126,18 @@ impl Reader {
     pub fn index_bytes(&self) -> u64 {
         let gauges = &self.shared.gauges;
         gauges.index_bytes.load(Ordering::Relaxed) + gauges.lease_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The memory that a deleted key takes until it is flushed.
+    #[inline]
+    pub fn bytes_per_deleted_key(&self) -> u64 {
+        self.shared.gauges.bytes_per_deleted_key.load(Ordering::Relaxed)
+    }
+
+    /// The approximate number of keys of the largest lease, which one entry will delete.
+    #[inline]
+    pub fn largest_lease_keys(&self) -> u64 {
+        self.shared.gauges.largest_lease_keys.load(Ordering::Relaxed)
     }
 
     /// Bytes of the values in memory.

@@ -129,6 +129,22 @@ fn a_follower_gets_no_more_than_its_credit() {
 }
 
 #[test]
+fn a_follower_forwards_little_until_its_new_leader_grants_credit() {
+    let (mut leader, mut follower) = (leader(), follower());
+    follower.set_memory(memory(1024, 32 * MIB));
+    let append = Message { term: follower.term() + 1, ..answer(MessageType::MsgApp, 3, 0) };
+    let mut deposed = self::follower();
+    deposed.set_memory(memory(1024, 32 * MIB));
+    deposed.step(Message { to: deposed.id(), ..append }).unwrap();
+    assert_eq!(deposed.proposal_window_bytes(), 1 << 20);
+
+    leader.set_memory(memory(128, 8 * MIB));
+    leader.tick();
+    exchange(&mut leader, &mut follower);
+    assert_eq!(follower.proposal_window_bytes(), 4 << 20);
+}
+
+#[test]
 fn a_silent_follower_gets_one_window() {
     let mut node = leader();
     node.set_memory(memory(128, 4 * MIB));

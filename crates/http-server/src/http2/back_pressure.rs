@@ -13,14 +13,21 @@
 use std::collections::VecDeque;
 use std::task::Context;
 
+use retcd_api::error::{Code, RpcError};
+
 use super::connection::{Connection, OUTPUT_BYTES_MAX};
 use super::service::{Response, Service};
 use super::streams::{Responding, Stage, Streams};
 use super::wakeups::Slot;
+use crate::grpc::Body;
+use crate::memory_budget::{SMALL_BYTES, Use};
 
-/// While this many responses wait, unary calls do not start. Each response may hold 16 KiB that the
-/// memory budget does not count.
+/// While this many responses wait, unary calls do not start.
 const READY_MAX: usize = 256;
+/// A smaller response is covered by the memory that is counted for its stream.
+const COUNTED_BYTES_MIN: usize = 512;
+/// A connection with at most this many streams never loses a response for lack of memory.
+const FEW_STREAMS: usize = 16;
 /// A stream's requests are served while less than this of its responses waits.
 const BUFFERED_BYTES_MAX: usize = 16 << 10;
 
@@ -61,6 +68,7 @@ impl<S: Service> Connection<S> {
     pub(super) fn respond_in_turn(&mut self, slot: Slot, response: Response) {
         let is_next = self.send_window > 0 && self.ready.0.is_empty() && self.queue.is_empty();
         let has_space = self.output.len() < OUTPUT_BYTES_MAX;
+        let response = self.count_unsent(slot, response, has_space && is_next);
         if has_space && (is_next || matches!(response, Response::Failed(_))) {
             return self.respond(slot, response);
         }
@@ -69,6 +77,29 @@ impl<S: Service> Connection<S> {
         if !matches!(before, Stage::Ready(_)) {
             self.ready.push(stream.id, &self.streams);
         }
+    }
+
+    /// Charges a small response that must wait to the memory budget; large ones are charged
+    /// already. If unread responses use up the budget, returns an error in its place.
+    #[inline]
+    fn count_unsent(&mut self, slot: Slot, response: Response, is_next: bool) -> Response {
+        let Response::Grpc(Body::Message { rest, .. }) = &response else { return response };
+        let bytes = rest.len();
+        if !(COUNTED_BYTES_MIN..=SMALL_BYTES).contains(&bytes) {
+            return response;
+        }
+        let has_few_streams = self.streams.len() <= FEW_STREAMS;
+        let Some(stream) = self.streams.get(slot) else { return response };
+        if is_next && (bytes as i64) < stream.send_window.min(self.send_window) {
+            return response;
+        }
+        if !has_few_streams && self.memory.is_used_up_by(Use::Answers) {
+            // After this code a client does not know whether its write was applied.
+            let text = "etcdserver: unread responses take too much memory; the response is dropped";
+            return Response::Failed(RpcError::other(Code::Unavailable, text));
+        }
+        stream.unsent = Some(Box::new(self.memory.take(Use::Answers, bytes)));
+        response
     }
 
     /// Lets a bidirectional stream go on while the connection is congested: a lease must be renewed

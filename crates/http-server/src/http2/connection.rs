@@ -16,6 +16,7 @@ use super::response_fields::Encoder;
 use super::service::{Input, Service};
 use super::streams::{Stage, Stream, Streams};
 use super::wakeups::{Slot, Wakeups};
+use crate::memory_budget::MemoryBudget;
 
 /// Room that each stream and each connection have for request bodies, in the protocol's default and in ours.
 pub(super) const DEFAULT_WINDOW: i64 = 65_535;
@@ -59,6 +60,7 @@ pub(super) enum Fault {
 
 pub(super) struct Connection<S: Service> {
     pub(super) service: S,
+    pub(super) memory: Arc<MemoryBudget>,
     pub(super) phase: Phase,
     streams_max: usize,
     /// What a client may send on a new stream. At most [`STREAM_WINDOW`].
@@ -94,6 +96,8 @@ pub(super) struct Connection<S: Service> {
     pub(super) now: Instant,
     /// No stream has an earlier deadline.
     pub(super) next_deadline: Option<Instant>,
+    /// When the messages that are still arriving are checked for progress.
+    pub(super) upload_check: Option<Instant>,
 }
 
 pub(super) struct Continued {
@@ -113,15 +117,14 @@ pub(super) struct Recent<H> {
 
 impl<S: Service> Connection<S> {
     /// `streams_max`: as the setting says; the largest number stands for no limit.
-    /// `budget_bytes`: the memory for requests. A small budget gets small windows, so that many
-    /// large requests can wait for it.
+    /// A small `memory` gets small windows, so that many large requests can wait for it.
     pub(super) fn new(
         service: S,
         streams_max: u32,
-        budget_bytes: usize,
+        memory: Arc<MemoryBudget>,
         wakeups: &Arc<Wakeups>,
     ) -> Self {
-        let stream_window = ((budget_bytes / 512) as i64).clamp(DEFAULT_WINDOW, STREAM_WINDOW);
+        let stream_window = ((memory.limit() / 512) as i64).clamp(DEFAULT_WINDOW, STREAM_WINDOW);
         let mut output = Output::default();
         let mut settings = vec![
             (setting::INITIAL_WINDOW_SIZE, stream_window as u32),
@@ -134,6 +137,7 @@ impl<S: Service> Connection<S> {
         frame::push_window_update(output.tail(), 0, (CONNECTION_WINDOW - DEFAULT_WINDOW) as u32);
         Connection {
             service,
+            memory,
             phase: Phase::Open,
             streams_max: streams_max.min(STREAMS_MAX) as usize,
             stream_window,
@@ -156,6 +160,7 @@ impl<S: Service> Connection<S> {
             initial_send_window: DEFAULT_WINDOW,
             now: Instant::now(),
             next_deadline: None,
+            upload_check: None,
         }
     }
 
@@ -350,5 +355,6 @@ pub(super) fn new_stream<H>(id: u32, head: H, send_window: i64, receive_window: 
         announced: None,
         deadline: None,
         incoming: None,
+        unsent: None,
     }
 }

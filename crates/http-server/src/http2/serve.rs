@@ -59,7 +59,7 @@ where
     Task {
         io,
         is_flushed: true,
-        connection: Connection::new(service, options.streams_max, options.memory.limit(), &wakeups),
+        connection: Connection::new(service, options.streams_max, options.memory.clone(), &wakeups),
         partial: Vec::new(),
         timer: None,
         timer_waker: SlotWaker::new(TIMER, &wakeups),
@@ -267,7 +267,8 @@ where
 
     /// Makes sure that the timer wakes the task for what is due next. It may come too early, but not too late.
     fn arm_timer(&mut self) {
-        let due = [self.connection.next_deadline, self.keepalive_due(), self.drain_due()];
+        let Connection { next_deadline, upload_check, .. } = self.connection;
+        let due = [next_deadline, upload_check, self.keepalive_due(), self.drain_due()];
         let due = due.into_iter().flatten().min();
         let Some(due) = due else { return };
         match &mut self.timer {
@@ -287,6 +288,7 @@ where
         }
         self.timer = None;
         self.connection.expire();
+        self.connection.refuse_stalled_uploads();
         if self.drain_due().is_some_and(|due| due <= self.connection.now) {
             self.connection.drain();
         }

@@ -12,6 +12,7 @@ use super::request_body::Incoming;
 use super::service::{Call, Response};
 use super::wakeups::{Slot, SlotWaker, Wakeups};
 use crate::grpc::{Body, MessageLengths};
+use crate::memory_budget::Reservation;
 use crate::received_message::OnlyMessage;
 
 /// A connection that has no streams any more keeps the memory of this many: busy ones often have none for a moment.
@@ -34,6 +35,8 @@ pub(super) struct Stream<H> {
     pub(super) deadline: Option<Instant>,
     /// The body of a request that its call reads itself.
     pub(super) incoming: Option<Incoming>,
+    /// The memory of a small response that could not be sent at once.
+    pub(super) unsent: Option<Box<Reservation>>,
 }
 
 pub(super) enum Stage {

@@ -1,6 +1,7 @@
 //! Tests of whole connections: with the client of the crate `h2`, and with frames that no good client sends.
 
 mod back_pressure;
+mod memory;
 mod stream_ends;
 
 use std::sync::Arc;
@@ -39,6 +40,13 @@ fn grpc(start: &[u8], len: usize) -> Bytes {
 struct Echo {
     /// Calls that have begun and not ended.
     running: Arc<AtomicUsize>,
+    memory: Arc<MemoryBudget>,
+}
+
+impl Echo {
+    fn new(running: Arc<AtomicUsize>) -> Self {
+        Echo { running, memory: Arc::new(MemoryBudget::new(1 << 30)) }
+    }
 }
 
 impl Service for Echo {
@@ -67,7 +75,7 @@ impl Service for Echo {
 
     fn collect_message(&self, _: &Self::Head) -> OnlyMessage {
         let reader = MessageReader::new(MESSAGE_BYTES_MAX, false);
-        OnlyMessage::new(reader, Arc::new(MemoryBudget::new(1 << 30)))
+        OnlyMessage::new(reader, self.memory.clone())
     }
 
     fn call(&self, (path, _): &Self::Head, input: Input) -> Call {
@@ -159,7 +167,7 @@ struct Served {
 fn start(options: Options) -> Served {
     let (io, mut server) = tokio::io::duplex(100_000);
     let running = Arc::<AtomicUsize>::default();
-    let (service, stop) = (Echo { running: running.clone() }, CancellationToken::new());
+    let (service, stop) = (Echo::new(running.clone()), CancellationToken::new());
     let memory = options.memory.clone();
     let until = stop.clone();
     tokio::spawn(async move {
@@ -252,7 +260,7 @@ async fn a_buffered_response_is_flushed_when_the_socket_drains() {
     let (io, mut server) = tokio::io::duplex(100);
     tokio::spawn(async move {
         server.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
-        let service = Echo { running: Arc::default() };
+        let service = Echo::new(Arc::default());
         serve(BufWriter::new(server), service, options(), CancellationToken::new()).await;
     });
     let sent = message(4_000, 1);
@@ -328,9 +336,13 @@ struct Raw {
 
 impl Raw {
     fn new(streams_max: u32) -> Self {
+        Raw::with_memory(streams_max, Arc::new(MemoryBudget::new(1 << 30)))
+    }
+
+    fn with_memory(streams_max: u32, memory: Arc<MemoryBudget>) -> Self {
         let running = Arc::<AtomicUsize>::default();
-        let service = Echo { running: running.clone() };
-        let connection = Connection::new(service, streams_max, 1 << 30, &Arc::<Wakeups>::default());
+        let service = Echo { running: running.clone(), memory: memory.clone() };
+        let connection = Connection::new(service, streams_max, memory, &Arc::<Wakeups>::default());
         let mut raw = Raw { connection, running };
         raw.send(&frame::head(0, kind::SETTINGS, 0, 0));
         raw

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::raftpb::{ConfChange, Entry, EntryType};
+use retcd_consensus::Node;
 use retcd_failpoints::hit;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::{Applied, LongEntry, StateMachine};
@@ -19,6 +20,21 @@ const FLUSH_BYTES: usize = 16 << 20;
 /// The interval at which expired waiters are dropped, and their grace period. The sweep only frees memory.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The unwritten bytes at which the apply waits for a flush.
+///
+/// Flow control limits only the size of entries, and a small entry can delete thousands of keys.
+pub(super) struct ApplyLimit {
+    bytes: usize,
+    /// The lower limit before a long entry, which needs much memory itself.
+    long_entry_bytes: usize,
+    is_next_long: bool,
+}
+
+impl ApplyLimit {
+    pub(super) const NONE: ApplyLimit =
+        ApplyLimit { bytes: usize::MAX, long_entry_bytes: usize::MAX, is_next_long: false };
+}
+
 /// The apply of one slice of entries. It has the state machine until it is [ended](CommitLoop::end_apply).
 pub struct Apply<R> {
     machine: StateMachine,
@@ -28,6 +44,7 @@ pub struct Apply<R> {
     /// The store's revision, compacted revision and metadata version before the slice.
     before: (i64, i64, u64),
     results: Vec<Applied>,
+    has_memory_for_long_entry: bool,
 }
 
 impl<R> Apply<R> {
@@ -36,6 +53,7 @@ impl<R> Apply<R> {
     /// # Errors
     /// As [`CommitLoop::turn`].
     pub fn run(&mut self, long_entry: LongEntry) -> Result<(), Failure> {
+        let long_entry = if self.has_memory_for_long_entry { long_entry } else { LongEntry::Leave };
         let Apply { machine, entries, waiters, began, results, .. } = self;
         let is_awaited = |id| waiters.contains_key(&id);
         let entries = entries.make_contiguous();
@@ -51,7 +69,24 @@ impl<R: Copy + Ord> CommitLoop<R> {
 
     /// Whether an apply can begin.
     pub fn has_to_apply(&self) -> bool {
-        !self.committed.is_empty() && !self.is_applying()
+        let ApplyLimit { bytes, long_entry_bytes, is_next_long } = self.apply_limit;
+        let limit = if is_next_long { long_entry_bytes } else { bytes };
+        !self.committed.is_empty()
+            && !self.is_applying()
+            && self.replica.reader.unwritten_bytes() < limit
+    }
+
+    /// Updates the [`ApplyLimit`]. There is none while a flush may depend on further applies.
+    pub(super) fn limit_apply(&mut self, raft: &Node, environment: &impl CommitEnvironment) {
+        let limit = &mut self.apply_limit;
+        match raft.memory().filter(|_| !raft.is_restoring() && !environment.is_disk_full()) {
+            Some(memory) => {
+                let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+                limit.bytes = size(memory.capacity_bytes + memory.window_bytes);
+                limit.long_entry_bytes = size(memory.capacity_bytes / 3);
+            }
+            None => *limit = ApplyLimit::NONE,
+        }
     }
 
     /// The next slice of committed entries, if any: to be [run](Apply::run), and then [ended](Self::end_apply).
@@ -59,7 +94,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         &mut self,
         environment: &impl CommitEnvironment<ReplyTo = R>,
     ) -> Option<Apply<R>> {
-        let machine = self.machine.take_if(|_| !self.committed.is_empty())?;
+        let has_to_apply = self.has_to_apply();
+        let machine = self.machine.take_if(|_| has_to_apply)?;
         let began = environment.now();
         self.replica.apply_begins(began);
         self.applying_count = self.waiters.len();
@@ -71,6 +107,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             began,
             before: (reader.revision(), reader.compacted_revision(), reader.metadata_version()),
             results: mem::take(&mut self.results),
+            has_memory_for_long_entry: reader.unwritten_bytes() < self.apply_limit.long_entry_bytes,
         })
     }
 
@@ -83,7 +120,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         apply: Apply<R>,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Result<(), Failure> {
-        let Apply { mut machine, mut entries, waiters, began, before, mut results } = apply;
+        let Apply { mut machine, mut entries, waiters, began, before, mut results, .. } = apply;
+        self.apply_limit.is_next_long = results.is_empty();
         let newer = mem::replace(&mut self.waiters, waiters);
         self.waiters.extend(newer);
         self.applying_count = 0;

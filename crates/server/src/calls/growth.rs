@@ -13,10 +13,13 @@ use super::CallContext;
 
 /// A delete of this many keys always passes, so that a full member can be emptied.
 const SMALL_DELETE_KEYS: u64 = 2000;
+/// A value is held as it was read, as a new record, compressed, and in a page of the database. The
+/// rest is for the allocator, which does not reuse large blocks at once.
+const VALUE_COPIES: u64 = 6;
 
 #[inline]
 pub(crate) fn check_put(calls: &CallContext, put: &pb::PutRequest) -> Result<(), RpcError> {
-    if is_index_full(calls) { check(calls, calls.reader.growth_by_put(put)) } else { Ok(()) }
+    if is_full(calls) { check(calls, calls.reader.growth_by_put(put)) } else { Ok(()) }
 }
 
 pub(crate) fn check_delete(
@@ -30,7 +33,7 @@ pub(crate) fn check_delete(
 }
 
 pub(crate) fn check_txn(calls: &CallContext, txn: &pb::TxnRequest) -> Result<(), RpcError> {
-    if !is_index_full(calls) && !deletes_range(txn) {
+    if !is_full(calls) && !writes_stored_data(txn) {
         return Ok(());
     }
     check(calls, calls.reader.growth_by_txn(txn))
@@ -42,15 +45,25 @@ pub(crate) fn check_lease_grant(calls: &CallContext) -> Result<(), RpcError> {
 }
 
 #[inline]
-fn is_index_full(calls: &CallContext) -> bool {
-    calls.reader.index_bytes() >= IndexLimits::of(calls.local.account().voters_limit()).for_keys()
+fn is_full(calls: &CallContext) -> bool {
+    let limits = IndexLimits::of(calls.local.account().voters_limit());
+    let index_bytes = calls.reader.index_bytes();
+    index_bytes >= limits.for_keys() || is_lease_full(calls, limits.for_entry(index_bytes))
 }
 
-fn deletes_range(txn: &pb::TxnRequest) -> bool {
+/// Whether the expiry of the largest lease, which cannot be refused, needs all of `entry_bytes`.
+#[inline]
+fn is_lease_full(calls: &CallContext, entry_bytes: u64) -> bool {
+    calls.reader.largest_lease_keys() * calls.reader.bytes_per_deleted_key() > entry_bytes
+}
+
+/// Whether the transaction may change far more than its own size.
+fn writes_stored_data(txn: &pb::TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
         Some(Request::RequestDeleteRange(delete)) => !delete.range_end.is_empty(),
-        Some(Request::RequestTxn(nested)) => deletes_range(nested),
-        Some(Request::RequestPut(_) | Request::RequestRange(_)) | None => false,
+        Some(Request::RequestPut(put)) => put.ignore_value,
+        Some(Request::RequestTxn(nested)) => writes_stored_data(nested),
+        Some(Request::RequestRange(_)) | None => false,
     })
 }
 
@@ -67,10 +80,18 @@ fn check(calls: &CallContext, growth: Growth) -> Result<(), RpcError> {
     {
         return refusal("delete keys and compact the history, or raise the limit");
     }
-    let free_bytes = limits.free_bytes(index_bytes) / 3 * 2;
-    let keys_max = (free_bytes / growth.bytes_per_deleted_key.max(1)).max(SMALL_DELETE_KEYS);
+    let entry_bytes = limits.for_entry(index_bytes);
+    if (growth.adds_keys || growth.attaches_keys) && is_lease_full(calls, entry_bytes) {
+        return refusal("delete keys of the largest lease, or raise the limit");
+    }
+    let keys_max = (entry_bytes / calls.reader.bytes_per_deleted_key()).max(SMALL_DELETE_KEYS);
     if growth.deleted_keys > keys_max {
         return refusal(&format!("delete at most {keys_max} keys in one request"));
+    }
+    let copied_max = (entry_bytes / VALUE_COPIES).max(calls.config.max_request_bytes as u64);
+    if growth.copied_bytes > copied_max {
+        let size = logging::size(copied_max);
+        return refusal(&format!("keep at most {size} of values with ignore_value in one request"));
     }
     Ok(())
 }

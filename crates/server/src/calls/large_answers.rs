@@ -153,7 +153,7 @@ impl LargeAnswers {
         let mvcc::Answer { revision, body, rest } = match result {
             Ok(answer) => answer,
             Err(ReadError::NeedsDisk) => return Ok(Attempt::Needs(0)),
-            Err(ReadError::TooLarge(bytes)) if as_size(bytes) <= memory.largest_request() => {
+            Err(ReadError::TooLarge(bytes)) if as_size(bytes) <= memory.limit() / 2 => {
                 return Ok(Attempt::Needs(as_size(bytes)));
             }
             Err(error) => return Err(self.failures.read_error(error)),

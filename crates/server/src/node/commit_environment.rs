@@ -86,6 +86,11 @@ impl CommitEnvironment for ServerEnvironment<Node> {
         self.node.database.storage().flush_soon();
     }
 
+    fn is_disk_full(&self) -> bool {
+        let space = self.node.database.storage().disk_space();
+        space.is_log_full() || space.is_database_short()
+    }
+
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
         hit("applyBeforeOpenSnapshot");
         *self.node.database.base_revision.lock() = None;

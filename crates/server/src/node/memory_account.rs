@@ -43,6 +43,14 @@ impl MemoryAccount {
         self.voters_limit.load(Ordering::Relaxed)
     }
 
+    /// Whether one watch response of `bytes` may grow further. Measures the process, since several
+    /// threads may build such a response faster than the plan follows.
+    pub(crate) fn has_memory_for_events(&self, bytes: usize, index_bytes: u64) -> bool {
+        let limit = self.plan().limit_bytes;
+        bytes as u64 <= IndexLimits::of(limit).for_entry(index_bytes)
+            && self.resident_bytes().is_none_or(|resident| resident <= limit / 16 * 13)
+    }
+
     fn resident_bytes(&self) -> Option<u64> {
         self.owns_process.then(host::anonymous_bytes).flatten()
     }
@@ -78,7 +86,7 @@ pub(crate) fn update(node: &Node, limit: u64) {
     let before = std::mem::replace(&mut *account.plan.lock(), plan);
     budget.resize(plan.request_bytes, plan.is_exhausted);
     reader.resize_caches(plan.cache_bytes, plan.history_bytes);
-    reader.limit_answers(budget.largest_request());
+    reader.limit_answers(plan.write_response_bytes);
     if let Some(tail) = &node.backup {
         tail.resize(plan.backup_bytes);
     }

@@ -14,7 +14,7 @@ use prost::encoding::{encode_varint, encoded_len_varint};
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_http_server::grpc::{FRAME_PREFIX_BYTES, MessageStream, Metadata, frame_prefix};
-use retcd_http_server::memory_budget::Use;
+use retcd_http_server::memory_budget::{Reservation, SMALL_BYTES, Use};
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::limits::Call;
 use retcd_state_machine::mvcc::{self, Chunk};
@@ -27,6 +27,9 @@ use crate::calls::metering::{self, Demand, ResponseMeters, admit_read};
 use crate::calls::{Answer, HeaderKind, decode, growth, guard, mixed_cluster};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
+
+/// The decoded form of this many operations needs no reservation.
+const SMALL_TXN_OPS: usize = 512;
 
 pub(super) async fn put(
     services: &Services,
@@ -135,6 +138,7 @@ pub(super) async fn txn(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
+    let _decoded = reserve_operations(services, &message)?;
     let mut request: pb::TxnRequest = decode(message)?;
     guard::check_quota(&services.calls, check::charge::txn(&request)).await?;
     check::txn(&request, services.config.max_txn_ops)
@@ -161,6 +165,21 @@ pub(super) async fn txn(
         propose(services, metadata, Action::Txn(&request), Request::Txn, &request).await?;
     drop(request);
     Ok(meters.counted(&services.calls, checks.remove(pending.await?).into()))
+}
+
+/// Reserves the memory of a large transaction before it is decoded: an operation of two bytes takes
+/// hundreds then.
+fn reserve_operations(services: &Services, txn: &[u8]) -> Result<Option<Reservation>, RpcError> {
+    if txn.len() <= SMALL_BYTES {
+        return Ok(None);
+    }
+    let count = check::encoded_txn(txn, services.config.max_txn_ops);
+    let count = count.map_err(|rejection| RpcError::from(&rejection))?;
+    if count <= SMALL_TXN_OPS {
+        return Ok(None);
+    }
+    let bytes = count * size_of::<pb::RequestOp>();
+    services.node.local.memory().reserve(Use::Requests, bytes).map(Some)
 }
 
 pub(super) async fn compact(

@@ -83,6 +83,10 @@ impl History for HubHistory {
         self.node.status.leader().unwrap_or_default()
     }
 
+    fn has_memory_for_events(&self, bytes: usize) -> bool {
+        self.node.local.account().has_memory_for_events(bytes, self.reader.index_bytes())
+    }
+
     fn records(&self, from: i64, limit: usize, out: &mut Vec<Record>) -> Result<i64, HistoryError> {
         if let Some(mut slice) = self.loaded.borrow_mut().take_if(|slice| slice.from == from) {
             out.append(&mut slice.records);

@@ -16,6 +16,8 @@ const NANOS_PER_SEC: u64 = 1_000_000_000;
 /// The memory of a lease with its set of keys, and of an attached key without its name.
 const LEASE_BYTES: u64 = 352;
 const ATTACHED_KEY_BYTES: u64 = 88;
+/// Leases are counted by size in steps of this many keys.
+const SIZE_STEP_KEYS: usize = 1024;
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -92,6 +94,8 @@ pub struct Lessor {
     leases: BTreeMap<i64, Entry>,
     /// The memory of all attached keys.
     attached_bytes: u64,
+    /// For each multiple of [`SIZE_STEP_KEYS`], in order: the leases with at least that many keys.
+    large_leases: Vec<usize>,
     is_primary: bool,
     /// The number of the next grant.
     next_grant: u64,
@@ -129,6 +133,7 @@ impl Lessor {
             config,
             leases: BTreeMap::new(),
             attached_bytes: 0,
+            large_leases: Vec::new(),
             is_primary: false,
             next_grant: 0,
             expiries: Queue::default(),
@@ -146,6 +151,7 @@ impl Lessor {
         self.demote();
         self.leases.clear();
         self.attached_bytes = 0;
+        self.large_leases.clear();
         for leasepb::Lease { id, ttl, remaining_ttl } in leases {
             let ttl_secs = ttl.max(self.config.min_ttl_secs);
             self.insert(id, ttl_secs, remaining_ttl.max(0));
@@ -179,6 +185,7 @@ impl Lessor {
         self.expiries.sweep(self.leases.len(), |item| is_queued(&self.leases, item));
         self.checkpoints.sweep(self.leases.len(), |item| of_lease(&self.leases, item).is_some());
         self.attached_bytes -= entry.keys.iter().map(|key| attached_bytes(key)).sum::<u64>();
+        self.uncount_sizes(0..entry.keys.len() / SIZE_STEP_KEYS);
         Ok(entry.keys.into_iter().collect())
     }
 
@@ -190,15 +197,35 @@ impl Lessor {
         if !entry.keys.contains(key) {
             entry.keys.insert(key.into());
             self.attached_bytes += attached_bytes(key);
+            if entry.keys.len().is_multiple_of(SIZE_STEP_KEYS) {
+                match self.large_leases.get_mut(entry.keys.len() / SIZE_STEP_KEYS - 1) {
+                    Some(count) => *count += 1,
+                    None => self.large_leases.push(1),
+                }
+            }
         }
         true
     }
 
     /// Detaches a key from a lease; unknown ones are ignored. The lease exists on without keys.
     pub fn detach(&mut self, id: i64, key: &[u8]) {
-        if self.leases.get_mut(&id).is_some_and(|entry| entry.keys.remove(key)) {
+        let Some(entry) = self.leases.get_mut(&id) else { return };
+        let steps = entry.keys.len() / SIZE_STEP_KEYS;
+        if entry.keys.remove(key) {
             self.attached_bytes -= attached_bytes(key);
+            let steps_left = entry.keys.len() / SIZE_STEP_KEYS;
+            self.uncount_sizes(steps_left..steps);
         }
+    }
+
+    fn uncount_sizes(&mut self, steps: std::ops::Range<usize>) {
+        self.large_leases[steps].iter_mut().for_each(|count| *count -= 1);
+        while self.large_leases.pop_if(|count| *count == 0).is_some() {}
+    }
+
+    /// The number of keys of the largest lease, rounded down.
+    pub fn largest_key_count(&self) -> u64 {
+        (self.large_leases.len() * SIZE_STEP_KEYS) as u64
     }
 
     /// The approximate memory of all leases and their keys.
@@ -506,6 +533,22 @@ mod tests {
         assert!(lessor.is_empty());
         lessor.grant(7, 2, SECOND).unwrap();
         assert_eq!(lessor.take_expired(3 * SECOND, 10), [7]);
+    }
+
+    #[test]
+    fn the_size_of_the_largest_lease_follows_its_keys() {
+        let mut lessor = lessor();
+        for (id, count) in [(1, 3072_u32), (2, 1500)] {
+            lessor.grant(id, 60, SECOND).unwrap();
+            (0..count).for_each(|key| assert!(lessor.attach(id, &key.to_be_bytes())));
+        }
+        assert_eq!(lessor.largest_key_count(), 3072);
+        lessor.detach(1, &[0; 4]);
+        assert_eq!(lessor.largest_key_count(), 2048);
+        lessor.revoke(1).unwrap();
+        assert_eq!(lessor.largest_key_count(), 1024);
+        lessor.revoke(2).unwrap();
+        assert_eq!((lessor.largest_key_count(), lessor.memory_bytes()), (0, 0));
     }
 
     #[test]

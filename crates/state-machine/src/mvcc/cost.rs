@@ -16,6 +16,8 @@ use crate::store::Store;
 pub const LONG_KEYS: u64 = 2000;
 /// Passing over this many index entries takes about as long as reading one key.
 const ENTRIES_PER_KEY: u64 = 16;
+/// So does copying this much of a value.
+const COPIED_BYTES_PER_KEY: u64 = 1 << 10;
 
 pub(crate) fn keys(store: &Store, key: &[u8], range_end: &[u8]) -> u64 {
     let range = KeyRange::new(key, range_end);
@@ -24,6 +26,13 @@ pub(crate) fn keys(store: &Store, key: &[u8], range_end: &[u8]) -> u64 {
     }
     let (from, to) = bounds(range);
     store.index.count_range(from, to)
+}
+
+/// A put with `ignore_value` copies the stored value, however small the request is.
+#[inline]
+pub(crate) fn put(store: &Store, request: &pb::PutRequest) -> u64 {
+    let copied = request.ignore_value.then(|| store.index.get(&request.key)).flatten();
+    1 + copied.map_or(0, |entry| entry.newest.put_bytes() / COPIED_BYTES_PER_KEY)
 }
 
 pub(crate) fn range(store: &Store, request: &pb::RangeRequest) -> u64 {
@@ -70,7 +79,8 @@ pub(crate) fn txn(store: &Store, request: &pb::TxnRequest) -> u64 {
         Some(Request::RequestRange(request)) => range(store, request),
         Some(Request::RequestDeleteRange(delete)) => keys(store, &delete.key, &delete.range_end),
         Some(Request::RequestTxn(nested)) => txn(store, nested),
-        Some(Request::RequestPut(_)) | None => 1,
+        Some(Request::RequestPut(request)) => put(store, request),
+        None => 1,
     });
     compares.chain(ops).sum()
 }

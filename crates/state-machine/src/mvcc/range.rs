@@ -18,6 +18,7 @@ use super::pieces::{KeysFrom, Limits, Records, Rest};
 use super::scan::{END_BYTES, Item, Projection, Scan, ScanError, View, decode};
 use crate::backend::Failure;
 use crate::rejection::Rejection;
+use crate::store::SLICE;
 
 /// A parsed range request.
 #[derive(Debug)]
@@ -36,6 +37,11 @@ pub(crate) struct Query<'r> {
 
 /// Up to this limit, a range that is sorted by create revision searches for its keys, as locks do.
 const RANKED_KEYS_MAX: usize = 64;
+
+/// A sorted scan drops the keys beyond its limit only once it has this many.
+const PRUNED_KEYS_MIN: usize = 1024;
+/// The memory that a sorted scan may take without a reservation. Few scans run at a time.
+const UNRESERVED_BYTES: usize = 1 << 20;
 
 /// Inclusive bounds, 0 for none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,7 +154,7 @@ impl<'r> Query<'r> {
         let (is_more, rest) = if self.limits_in_key_order() {
             self.answer_in_slices(&mut scan, view, limits, out)?
         } else {
-            view.scan(&mut scan)?;
+            self.collect(&mut scan, view, limits)?;
             let is_more = self.arrange(&mut scan, view, limits)?;
             (is_more, self.answer_sorted(&mut scan, view, limits, out)?)
         };
@@ -234,20 +240,70 @@ impl<'r> Query<'r> {
         Ok(None)
     }
 
-    /// Filters, sorts and applies the limit. Returns whether there are more keys than the limit.
+    /// Scans for a sorted or filtered response, and keeps only the keys that may be part of it.
+    ///
+    /// # Errors
+    /// [`ScanError::TooLarge`], with the memory that the whole scan needs.
+    fn collect(
+        &self,
+        scan: &mut Scan<'_>,
+        view: &impl View,
+        limits: Limits,
+    ) -> Result<(), ScanError> {
+        let kept = self.limit.saturating_add(1);
+        let pruned_at = kept.saturating_mul(2).max(PRUNED_KEYS_MIN);
+        let bytes_max = limits.held_bytes.max(UNRESERVED_BYTES) as u64;
+        let (mut measured_keys, mut measured_bytes, mut is_done) = (0, 0, false);
+        while !is_done {
+            let first = scan.items.len();
+            is_done = view.scan_slice(scan)?;
+            self.filter(scan, first, view)?;
+            if scan.items.len() >= pruned_at && self.target != SortTarget::Value {
+                if self.target == SortTarget::Key && self.order == SortOrder::Descend {
+                    scan.items.drain(..scan.items.len() - kept);
+                } else {
+                    self.sort(scan, view)?;
+                    scan.items.truncate(kept);
+                }
+                scan.compact_buffer(0);
+            }
+            if measured_keys > 0 || scan.memory_bytes() > bytes_max {
+                measured_keys += scan.items.len() as u64;
+                measured_bytes += scan.memory_bytes();
+                scan.clear();
+            }
+        }
+        if measured_keys == 0 {
+            return Ok(());
+        }
+        let keys_max = if self.target == SortTarget::Value { usize::MAX } else { pruned_at };
+        let keys = measured_keys.min(keys_max.saturating_add(SLICE) as u64);
+        let bytes = measured_bytes.div_ceil(measured_keys) * keys;
+        Err(ScanError::TooLarge(bytes.max(bytes_max + 1)))
+    }
+
+    /// Removes the items from position `first` on whose revisions are outside the bounds.
+    fn filter(&self, scan: &mut Scan<'_>, first: usize, view: &impl View) -> Result<(), ScanError> {
+        if self.mod_revisions.is_any() && self.create_revisions.is_any() {
+            return Ok(());
+        }
+        scan.fetch_numbers(first, view)?;
+        let is_outside = |item: &mut Item| {
+            !self.mod_revisions.contains(item.mod_revision())
+                || !self.create_revisions.contains(item.create_revision())
+        };
+        scan.items.extract_if(first.., is_outside).for_each(drop);
+        scan.compact_buffer(first);
+        Ok(())
+    }
+
+    /// Sorts and applies the limit. Returns whether there are more keys than the limit.
     fn arrange(
         &self,
         scan: &mut Scan<'_>,
         view: &impl View,
         limits: Limits,
     ) -> Result<bool, ScanError> {
-        if !(self.mod_revisions.is_any() && self.create_revisions.is_any()) {
-            scan.fetch_numbers(view)?;
-            scan.items.retain(|item| {
-                self.mod_revisions.contains(item.mod_revision())
-                    && self.create_revisions.contains(item.create_revision())
-            });
-        }
         if self.target == SortTarget::Value {
             let bytes = scan.stored_bytes();
             if bytes > limits.held_bytes as u64 {
@@ -268,7 +324,7 @@ impl<'r> Query<'r> {
             SortTarget::Key => {}
             SortTarget::Mod => sort_by_number(&mut scan.items, is_descending, Item::mod_revision),
             SortTarget::Create | SortTarget::Version => {
-                scan.fetch_numbers(view)?;
+                scan.fetch_numbers(0, view)?;
                 let by_create = self.target == SortTarget::Create;
                 let number = if by_create { Item::create_revision } else { Item::version };
                 sort_by_number(&mut scan.items, is_descending, number);

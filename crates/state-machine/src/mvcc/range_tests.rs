@@ -103,6 +103,41 @@ fn a_lock_visits_neither_its_deleted_keys_nor_all_of_its_waiters() {
     }
 }
 
+#[test]
+fn a_sorted_range_holds_only_the_keys_that_it_may_return() {
+    const KEYS: u16 = 20_000;
+    let (store, key) = (Counting::new(), |number: u16| number.wrapping_mul(7919) % 32_768);
+    let revisions: Vec<_> = (0..KEYS).map(|number| store.write([key(number)], false)).collect();
+    let all = page(0, u16::MAX, revisions[usize::from(KEYS) - 1], 0);
+    let needed_bytes = |request: &RangeRequest, held_bytes| {
+        let limits = Limits { held_bytes, ..Limits::NONE };
+        match Query::new(request).answer(&store, request.revision, limits, &mut Vec::new()) {
+            Err(ScanError::TooLarge(bytes)) => usize::try_from(bytes).unwrap(),
+            result => result.map(|_| 0).unwrap(),
+        }
+    };
+    for (target, keys_only) in
+        [SortTarget::Key, SortTarget::Mod].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let (sort_order, sort_target) = (SortOrder::Descend.into(), target.into());
+        let max_mod_revision = revisions[usize::from(KEYS) - 100];
+        let sorted =
+            RangeRequest { sort_order, sort_target, keys_only, max_mod_revision, ..all.clone() };
+        let mut expected: Vec<_> = (0..=KEYS - 100).rev().map(key).collect();
+        if target == SortTarget::Key {
+            expected.sort_unstable_by(|a, b| b.cmp(a));
+        }
+        let first = RangeRequest { limit: 3, ..sorted.clone() };
+        assert_eq!(store.read(&first), (expected[..3].to_vec(), true, KEYS.into()));
+        assert_eq!(needed_bytes(&first, 0), 0);
+
+        assert_eq!(store.read(&sorted).0, expected);
+        let bytes = needed_bytes(&sorted, 0);
+        assert!(bytes > 2 << 20, "{bytes}");
+        assert_eq!(needed_bytes(&sorted, bytes), 0);
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 

@@ -350,7 +350,7 @@ impl<'r> Scan<'r> {
     ) -> Result<(), ScanError> {
         let is_stored =
             |item: &Item| matches!(item.source, Source::Stored { .. }) && is_wanted(item);
-        self.read_stored(view, is_stored, |item, bytes| {
+        self.read_stored(0, view, is_stored, |item, bytes| {
             let record = Encoded::from(bytes);
             if matches!(item.source, Source::Stored { is_recent: true }) {
                 view.offer(item.version, &record);
@@ -399,19 +399,25 @@ impl<'r> Scan<'r> {
         self.items[first..].iter().map(|item| kv::field_len(item.version.put_bytes())).sum()
     }
 
-    /// Reads create revision and version of the items whose index entry does not have them. The values are not kept.
-    pub(crate) fn fetch_numbers(&mut self, view: &impl View) -> Result<(), ScanError> {
-        self.read_stored(view, |item| item.numbers.is_none(), |_, _| {})
+    /// Reads the create revision and version that the index lacks, for the items from position
+    /// `first` on. The values are not kept.
+    pub(crate) fn fetch_numbers(
+        &mut self,
+        first: usize,
+        view: &impl View,
+    ) -> Result<(), ScanError> {
+        self.read_stored(first, view, |item| item.numbers.is_none(), |_, _| {})
     }
 
     fn read_stored(
         &mut self,
+        first: usize,
         view: &impl View,
         wanted: impl Fn(&Item) -> bool,
         take: impl Fn(&mut Item, &[u8]),
     ) -> Result<(), ScanError> {
         let mut stored: Vec<&mut Item> =
-            self.items.iter_mut().filter(|item| wanted(item)).collect();
+            self.items[first..].iter_mut().filter(|item| wanted(item)).collect();
         if stored.is_empty() {
             return Ok(());
         }
@@ -451,6 +457,33 @@ impl<'r> Scan<'r> {
             Source::Encoded(bytes) => bytes,
             Source::Buffer { start, end } => &self.buffer[*start..*end],
             Source::Stored { .. } => unreachable!("items are fetched before they are encoded"),
+        }
+    }
+
+    /// The memory of the items, including that for sorting them. Shared records do not count.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        (self.items.len() * size_of::<Item>() * 2 + self.buffer.len()) as u64
+    }
+
+    /// Frees the buffer space of items that were removed from position `first` on. The earlier
+    /// items must have the start of the buffer.
+    pub(crate) fn compact_buffer(&mut self, first: usize) {
+        if self.buffer.is_empty() {
+            return;
+        }
+        let (earlier, later) = self.items.split_at_mut(first);
+        let end_of = |item: &Item| match item.source {
+            Source::Buffer { end, .. } => Some(end),
+            Source::Encoded(_) | Source::Stored { .. } => None,
+        };
+        let kept = earlier.iter().rev().find_map(end_of).unwrap_or(0);
+        let rest = self.buffer.split_off(kept);
+        for item in later {
+            if let Source::Buffer { start, end } = &mut item.source {
+                let bytes = &rest[*start - kept..*end - kept];
+                (*start, *end) = (self.buffer.len(), self.buffer.len() + bytes.len());
+                self.buffer.extend_from_slice(bytes);
+            }
         }
     }
 

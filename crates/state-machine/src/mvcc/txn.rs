@@ -111,7 +111,7 @@ fn all_hold(
             Ok(true)
         }
         Some(CompareTarget::Version | CompareTarget::Create | CompareTarget::Mod) | None => {
-            scan.fetch_numbers(view)?;
+            scan.fetch_numbers(0, view)?;
             Ok(scan.items.iter().all(|item| {
                 let found = match target {
                     Some(CompareTarget::Version) => item.version(),

@@ -168,11 +168,15 @@ impl Hub {
         let interest = self.interests.interest(interest);
         let missed = interest.matched.partition_point(|at| slice.revision(*at) < next);
         let mut wanted = &interest.matched[missed..];
-        let mut sent = 0;
+        let (mut sent, mut is_too_large) = (0, false);
         let before = self.streams[stream].pending_bytes();
         while !wanted.is_empty() && !self.streams[stream].is_full(buffer_bytes) {
             let Scratch { events, spans, .. } = &mut self.scratch;
             slice.next_response(wanted, interest.options.prev_kv, history, events, spans)?;
+            if spans.is_empty() {
+                is_too_large = true;
+                break;
+            }
             wanted = &wanted[spans.len()..];
             let revision = wanted.first().map_or(slice.end, |at| slice.revision(*at)) - 1;
             let header = Header::new(&ResponseHeader { revision, ..slice.header });
@@ -188,7 +192,10 @@ impl Hub {
             self.pending_events += sent;
             self.pending_bytes += self.streams[stream].pending_bytes() - before;
         }
-        self.end_slice(watcher, stopped_at, slice.end);
+        match stopped_at.filter(|_| is_too_large) {
+            Some(revision) => self.cancel_too_large(watcher, revision, history),
+            None => self.end_slice(watcher, stopped_at, slice.end),
+        }
         Ok(sent)
     }
 
@@ -204,11 +211,32 @@ impl Hub {
     /// Tells the client that the watcher's next events were compacted; the header of this response has no revision. The
     /// watcher exists until the client cancels it.
     fn cancel_compacted(&mut self, watcher: u32, compacted: i64, history: &impl History) {
+        self.cancel_before(watcher, compacted, String::new(), history);
+    }
+
+    /// Cancels a watcher whose events of `revision` do not fit into the memory. Only a compact
+    /// revision makes etcd's clients report an error and read the keys again.
+    pub(super) fn cancel_too_large(&mut self, watcher: u32, revision: i64, history: &impl History) {
+        let reason = format!(
+            "etcdserver: the previous values of revision {revision} do not fit into this member's \
+             memory limit; watch without prev_kv, or raise the limit"
+        );
+        self.cancel_before(watcher, revision + 1, reason, history);
+    }
+
+    fn cancel_before(
+        &mut self,
+        watcher: u32,
+        compact_revision: i64,
+        cancel_reason: String,
+        history: &impl History,
+    ) {
         let Watcher { stream, watch_id, .. } = self.watchers[watcher];
         let response = WatchResponse {
             watch_id,
             canceled: true,
-            compact_revision: compacted,
+            compact_revision,
+            cancel_reason,
             ..Default::default()
         };
         self.set_state(watcher, State::Compacted);
@@ -222,6 +250,7 @@ impl Slice<'_> {
     }
 
     /// Encodes the first of the `wanted` records: whole revisions, until they reach [`RESPONSE_BYTES`].
+    /// Leaves `spans` empty if the first revision does not fit into the memory.
     fn next_response(
         &self,
         wanted: &[u32],
@@ -235,10 +264,9 @@ impl Slice<'_> {
         for of_one_revision in
             wanted.chunk_by(|one, other| self.revision(*one) == self.revision(*other))
         {
-            for position in of_one_revision.iter().map(|position| *position as usize) {
-                let span = events.span(&self.records[position], position, prev_kv, history)?;
-                bytes += span.len();
-                spans.push(span);
+            match events.add_revision((self.records, of_one_revision), prev_kv, history, spans)? {
+                Some(added) => bytes += added,
+                None => break,
             }
             if bytes >= RESPONSE_BYTES {
                 break;

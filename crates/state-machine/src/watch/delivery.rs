@@ -85,6 +85,9 @@ impl Hub {
         while let Some(watcher) = self.scratch.to_park.pop() {
             self.set_state(watcher, State::Parked { next: revision });
         }
+        while let Some(watcher) = self.scratch.to_cancel.pop() {
+            self.cancel_too_large(watcher, revision, history);
+        }
         Ok(())
     }
 
@@ -98,7 +101,7 @@ impl Hub {
         history: &impl History,
     ) -> Result<(), Failure> {
         let buffer_bytes = self.event_buffer_bytes();
-        let Scratch { events, spans, to_park, .. } = &mut self.scratch;
+        let Scratch { events, spans, to_park, to_cancel, .. } = &mut self.scratch;
         let interest = self.interests.interest(id);
         spans.clear();
         for subscriber in &mut interest.subscribers {
@@ -111,9 +114,10 @@ impl Hub {
                 continue;
             }
             if spans.is_empty() {
-                let prev_kv = interest.options.prev_kv;
-                for position in interest.matched.iter().map(|position| *position as usize) {
-                    spans.push(events.span(&records[position], position, prev_kv, history)?);
+                let (matched, prev_kv) = ((records, &*interest.matched), interest.options.prev_kv);
+                if events.add_revision(matched, prev_kv, history, spans)?.is_none() {
+                    to_cancel.push(subscriber.watcher);
+                    continue;
                 }
                 events.share(spans);
             }

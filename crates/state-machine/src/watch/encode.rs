@@ -25,6 +25,8 @@ use crate::mvcc::Record;
 
 /// Values and responses of this size and above are shared.
 const SHARED_BYTES_MIN: usize = 16 << 10;
+/// The events of a revision may always take this much memory.
+const UNCHECKED_BYTES: usize = 4 << 20;
 /// Byte 0 and four bytes of length in front of every gRPC message.
 const FRAME_BYTES: usize = 5;
 /// Messages of this size and above are fragmented even if the watcher did not ask for it: no client reads longer ones,
@@ -104,8 +106,40 @@ impl Events {
         self.spans.resize(records, [None, None]);
     }
 
-    /// The event of a record as a field of the response. `position` counts from the first record since `reset`.
-    pub(super) fn span(
+    /// Appends the spans of the events of one revision. `positions` count from the first record
+    /// since `reset`. Returns their size, or `None` and no span if they do not fit into the memory.
+    #[inline]
+    pub(super) fn add_revision(
+        &mut self,
+        (records, positions): (&[Record], &[u32]),
+        prev_kv: bool,
+        history: &impl History,
+        spans: &mut Vec<Span>,
+    ) -> Result<Option<usize>, Failure> {
+        let (count, mut bytes) = (spans.len(), 0);
+        // Other events are no larger than the records, which are in memory already.
+        let mut check_at = if prev_kv { UNCHECKED_BYTES } else { usize::MAX };
+        for position in positions.iter().map(|position| *position as usize) {
+            let is_encoded = self.spans[position][usize::from(prev_kv)].is_some();
+            if bytes >= check_at && !is_encoded {
+                if !history.has_memory_for_events(bytes) {
+                    spans.truncate(count);
+                    return Ok(None);
+                }
+                check_at = bytes + Events::KEPT_BYTES;
+            }
+            let span = self.span(&records[position], position, prev_kv, history)?;
+            bytes += span.len();
+            spans.push(span);
+            if self.bytes.len() >= Events::KEPT_BYTES / 2 {
+                self.share_rest();
+            }
+        }
+        Ok(Some(bytes))
+    }
+
+    /// The event of a record as a field of the response.
+    fn span(
         &mut self,
         record: &Record,
         position: usize,

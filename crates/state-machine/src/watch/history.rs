@@ -35,6 +35,11 @@ pub trait History {
         0
     }
 
+    /// Whether the events of one revision, which have reached `bytes`, may grow further.
+    fn has_memory_for_events(&self, _bytes: usize) -> bool {
+        true
+    }
+
     /// Appends the records of main revision `from` and above to `out`, in order.
     ///
     /// Whole revisions only: it stops after the revision in which `limit` records are reached, and may stop earlier.

@@ -108,6 +108,8 @@ pub(super) struct Scratch {
     pub(super) interests: Vec<u32>,
     /// Watchers whose stream is full, to be parked after the delivery.
     pub(super) to_park: Vec<u32>,
+    /// Watchers whose events do not fit into the memory.
+    pub(super) to_cancel: Vec<u32>,
 }
 
 impl Hub {

@@ -24,7 +24,8 @@
 //!   there is only one thread: no gap, no duplicate, nothing to merge;
 //! - *parked*: as *behind*, but its stream's buffer is full. It goes on when the buffer was read, and what it
 //!   misses costs no memory. If unread buffers fill the whole hub, the server closes [`Hub::stalled_streams`];
-//! - *compacted*: the events it should get next were compacted. The client was notified, and gets nothing more.
+//! - *compacted*: its next events were compacted, or do not fit into the memory. The client was
+//!   notified, and gets nothing more.
 //!
 //! All output of a stream, control responses and progress notifications included, goes through its one ordered buffer.
 //! So the `created` response precedes the watcher's events, and a progress notification for revision R follows all

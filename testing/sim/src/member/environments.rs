@@ -143,6 +143,10 @@ impl CommitEnvironment for Around<'_> {
 
     fn flush_soon(&mut self) {}
 
+    fn is_disk_full(&self) -> bool {
+        self.local.is_log_full
+    }
+
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
         let install =
             if index.is_multiple_of(2) { StateMachine::install } else { StateMachine::reload };

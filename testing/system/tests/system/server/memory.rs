@@ -3,7 +3,10 @@
 use std::ops::Range;
 
 use retcd_api::etcdserverpb::kv_client::KvClient;
+use retcd_api::etcdserverpb::lease_client::LeaseClient;
 use retcd_api::etcdserverpb::request_op::Request::RequestPut;
+use retcd_api::etcdserverpb::watch_client::WatchClient;
+use retcd_api::etcdserverpb::watch_request::RequestUnion::CreateRequest;
 use retcd_api::etcdserverpb::{self as pb};
 use retcd_testkit::fixture::{assert_status, etcdctl_of};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, Process, http};
@@ -16,6 +19,7 @@ use super::lagging_members::SHORT_LOG;
 const KEY_BYTES: u64 = 20;
 const KEYS_PER_TXN: u64 = 125;
 const SMALLEST_LIMIT: &str = "--memory-limit-bytes=67108864";
+const SMALL_LIMIT: &str = "--memory-limit-bytes=134217728";
 const INDEX: &str = "retcd_memory_used_bytes{share=\"index\"}";
 
 fn key(number: u64) -> bytes::Bytes {
@@ -30,13 +34,17 @@ fn delete(keys: Range<u64>) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key(keys.start), range_end: key(keys.end), prev_kv: false }
 }
 
+fn txn(puts: impl Iterator<Item = pb::PutRequest>) -> pb::TxnRequest {
+    let success = puts.map(|put| pb::RequestOp { request: Some(RequestPut(put)) }).collect();
+    pb::TxnRequest { success, ..Default::default() }
+}
+
 /// Adds keys until a write is refused. Returns their number and the refusal.
-async fn fill(client: &mut KvClient<Channel>) -> (u64, Status) {
+async fn fill(client: &mut KvClient<Channel>, lease: i64) -> (u64, Status) {
     let mut count = 0;
     loop {
-        let op = |number| pb::RequestOp { request: Some(RequestPut(put(number, 10))) };
-        let success = (count..count + KEYS_PER_TXN).map(op).collect();
-        match client.txn(pb::TxnRequest { success, ..Default::default() }).await {
+        let put = |number| pb::PutRequest { lease, ..put(number, 10) };
+        match client.txn(txn((count..count + KEYS_PER_TXN).map(put))).await {
             Ok(_) => count += KEYS_PER_TXN,
             Err(status) => return (count, status),
         }
@@ -55,13 +63,16 @@ async fn the_formula_of_the_sizing_page_gives_the_number_of_keys() {
     const KEYS: u64 = 300_000;
     let page = include_str!("../../../../../docs/deploy/sizing.md");
     assert!(page.contains("limit = 64 MiB + 4/3 × index"));
-    assert!(page.contains("index = keys × (88 + key length)"));
-    let limit = (64 << 20) + KEYS * (88 + KEY_BYTES) * 4 / 3;
+    assert!(page.contains("index = keys × (160 + key length)"));
+    let limit = (64 << 20) + KEYS * (160 + KEY_BYTES) * 4 / 3;
     let plan = Plan::new(1).with_args(&[&format!("--memory-limit-bytes={limit}")]);
     let mut cluster = Cluster::start(plan).await;
-    let (count, refusal) = fill(&mut KvClient::new(cluster.channel(0))).await;
+    let (count, refusal) = fill(&mut KvClient::new(cluster.channel(0)), 0).await;
     assert!((KEYS..=KEYS + KEYS_PER_TXN).contains(&count), "{count} keys: {refusal}");
     assert!(anonymous_bytes(cluster.process(0)) < limit / 8 * 7);
+
+    let too_many = KvClient::new(cluster.channel(0)).delete_range(delete(0..count)).await;
+    assert!(too_many.unwrap_err().message().contains("delete at most"));
 
     let index_bytes = http::metric(&cluster.endpoint(0), INDEX);
     cluster.restart(0).await;
@@ -80,15 +91,13 @@ async fn every_member_refuses_keys_that_the_smallest_voter_cannot_hold() {
         .until("the limit is known", async |it| http::metric(&it.endpoint(0), limit) == 8 << 20)
         .await;
     let mut client = KvClient::new(cluster.channel(0));
-    let (count, refusal) = fill(&mut client).await;
+    let (count, refusal) = fill(&mut client, 0).await;
     assert_eq!(refusal.code(), Code::ResourceExhausted);
     assert!(refusal.message().contains("memory limit of 67 MB"), "{refusal}");
     let doctor = etcdctl_of(&cluster, 0).run(&["doctor", "--no-hashes"]);
     assert!(format!("{doctor:?}").contains("of the memory that"), "{doctor:?}");
 
     client.put(put(0, 10)).await.unwrap();
-    let too_many = client.delete_range(delete(0..count)).await.unwrap_err();
-    assert!(too_many.message().contains("delete at most"), "{too_many}");
     let deleted = client.delete_range(delete(0..count / 4)).await.unwrap().into_inner();
     assert_status(client.put(put(count, 10)).await, Code::ResourceExhausted, refusal.message());
     let revision =
@@ -100,7 +109,7 @@ async fn every_member_refuses_keys_that_the_smallest_voter_cannot_hold() {
 
 #[tokio::test]
 async fn large_puts_beyond_the_request_budget_wait_and_are_served() {
-    let cluster = Cluster::start(Plan::new(1).with_args(&["--memory-limit-bytes=134217728"])).await;
+    let cluster = Cluster::start(Plan::new(1).with_args(&[SMALL_LIMIT])).await;
     let (channel, mut puts) = (cluster.channel(0), JoinSet::new());
     for number in 0..50 {
         let mut client = KvClient::new(channel.clone());
@@ -137,4 +146,76 @@ async fn a_member_without_memory_for_two_indexes_installs_a_snapshot() {
     };
     let response = KvClient::new(cluster.channel(lagging)).range(all).await.unwrap();
     assert_eq!(response.into_inner().count, 600);
+}
+
+#[tokio::test]
+async fn deleting_all_keys_at_once_does_not_enlarge_the_index() {
+    let cluster = Cluster::start(Plan::new(1).with_args(&[SMALLEST_LIMIT])).await;
+    let (count, _) = fill(&mut KvClient::new(cluster.channel(0)), 0).await;
+    let index_bytes = http::metric(&cluster.endpoint(0), INDEX);
+    let mut deletes = JoinSet::new();
+    for first in (0..count).step_by(2500) {
+        let mut client = KvClient::new(cluster.channel(0));
+        deletes.spawn(async move { client.delete_range(delete(first..first + 2500)).await });
+    }
+    let deleted = deletes.join_all().await.into_iter().map(|it| it.unwrap().into_inner().deleted);
+    assert_eq!(deleted.sum::<i64>().cast_unsigned(), count);
+    assert_eq!(http::metric(&cluster.endpoint(0), INDEX), index_bytes);
+}
+
+#[tokio::test]
+async fn a_lease_gets_no_more_keys_than_its_expiry_can_delete() {
+    let cluster = Cluster::start(Plan::new(1).with_args(&[SMALL_LIMIT])).await;
+    let (mut client, mut leases) =
+        (KvClient::new(cluster.channel(0)), LeaseClient::new(cluster.channel(0)));
+    leases.lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
+    let (count, refusal) = fill(&mut client, 7).await;
+    assert!(refusal.message().contains("the largest lease"), "{refusal}");
+    client.put(pb::PutRequest { lease: 7, ..put(0, 10) }).await.unwrap();
+    leases.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
+    client.put(put(count, 10)).await.unwrap();
+}
+
+#[tokio::test]
+async fn small_requests_with_a_large_effect_are_refused_with_the_cause() {
+    let cluster = Cluster::start(Plan::new(1).with_args(&[SMALLEST_LIMIT])).await;
+    let mut client = KvClient::new(cluster.channel(0));
+    for number in 0..40 {
+        client.put(put(number, 1_000_000)).await.unwrap();
+    }
+    let touch = |number| pb::PutRequest { ignore_value: true, ..put(number, 0) };
+    client.txn(txn((0..4).map(touch))).await.unwrap();
+    let refusal = client.txn(txn((0..40).map(touch))).await.unwrap_err();
+    assert!(refusal.message().contains("ignore_value"), "{refusal}");
+
+    let compare = vec![pb::Compare::default(); 500_000];
+    let nested =
+        pb::request_op::Request::RequestTxn(pb::TxnRequest { compare, ..Default::default() });
+    let success = vec![pb::RequestOp { request: Some(nested) }];
+    let refusal = client.txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::ResourceExhausted);
+
+    let mut watches = WatchClient::new(cluster.channel(0));
+    let mut watch = async |start_revision| {
+        let (key, range_end, prev_kv) = (key(0), key(40), true);
+        let create = pb::WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            prev_kv,
+            ..Default::default()
+        };
+        let request = pb::WatchRequest { request_union: Some(CreateRequest(create)) };
+        let mut stream = watches.watch(tokio_stream::iter([request])).await.unwrap().into_inner();
+        assert!(stream.message().await.unwrap().unwrap().created);
+        stream
+    };
+    let synced = watch(0).await;
+    let deleted = client.delete_range(delete(0..40)).await.unwrap().into_inner();
+    let revision = deleted.header.unwrap().revision;
+    for mut stream in [synced, watch(revision).await] {
+        let response = stream.message().await.unwrap().unwrap();
+        assert_eq!((response.canceled, response.compact_revision), (true, revision + 1));
+        assert!(response.cancel_reason.contains("memory limit"), "{response:?}");
+    }
 }
