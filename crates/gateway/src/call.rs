@@ -72,6 +72,15 @@ pub trait Answers: Send {
 pub struct Limits {
     /// The largest size of an encoded request message.
     pub message_bytes_max: usize,
+    /// The most JSON values in a request. Each takes far more memory than its text.
+    pub values_max: usize,
+}
+
+impl Limits {
+    /// Allows more values than a transaction within etcd's default limits can have.
+    pub const fn new(message_bytes_max: usize) -> Self {
+        Limits { message_bytes_max, values_max: 100_000 }
+    }
 }
 
 /// Whether a path belongs to the gateway, even if it has no route.
@@ -108,7 +117,7 @@ where
     }
     let deadline = deadline(&head.headers)?;
     let metadata = metadata(&head.headers);
-    let requests = Requests::new(body, method, limits.message_bytes_max);
+    let requests = Requests::new(body, method, limits);
     if !method.is_server_streaming() {
         let call = async {
             let request = requests.only().await?;

@@ -25,7 +25,7 @@ pub struct Requests {
     is_ended: bool,
     splitter: JsonSplitter,
     method: &'static Method,
-    message_bytes_max: usize,
+    limits: Limits,
 }
 
 /// The data of an HTTP body, independent of its type.
@@ -50,7 +50,7 @@ impl<B: Body<Data: Send> + Unpin + Send> Chunks for B {
 }
 
 impl Requests {
-    pub(crate) fn new<B>(body: B, method: &'static Method, message_bytes_max: usize) -> Self
+    pub(crate) fn new<B>(body: B, method: &'static Method, limits: Limits) -> Self
     where
         B: Body<Data: Send> + Unpin + Send + 'static,
     {
@@ -60,7 +60,7 @@ impl Requests {
             is_ended: false,
             splitter: JsonSplitter::default(),
             method,
-            message_bytes_max,
+            limits,
         }
     }
 
@@ -81,8 +81,7 @@ impl Requests {
             if self.is_ended {
                 return Poll::Ready(None);
             }
-            let limits = Limits { message_bytes_max: self.message_bytes_max };
-            if self.splitter.len() > json_bytes_max(limits) {
+            if self.splitter.len() > json_bytes_max(self.limits) {
                 return Poll::Ready(Some(Err(self.too_large(self.splitter.len()))));
             }
             match ready!(self.body.poll_chunk(context)) {
@@ -111,8 +110,15 @@ impl Requests {
     }
 
     fn encode(&self, json: &[u8]) -> Result<Bytes, RpcError> {
+        let Limits { values_max, .. } = self.limits;
+        let begins_value = |byte: &&u8| matches!(byte, b'{' | b'[' | b',');
+        if json.len() > values_max && json.iter().filter(begins_value).count() > values_max {
+            let text =
+                format!("etcdserver: the memory allows {values_max} JSON values in a request");
+            return Err(RpcError::other(Code::ResourceExhausted, text));
+        }
         let message = self.method.request(json).map_err(|error| invalid(error.to_string()))?;
-        if message.len() > self.message_bytes_max {
+        if message.len() > self.limits.message_bytes_max {
             return Err(self.too_large(message.len()));
         }
         Ok(message.into())
@@ -120,7 +126,7 @@ impl Requests {
 
     /// The error of the gRPC transport, which checks this limit in etcd.
     fn too_large(&self, bytes: usize) -> RpcError {
-        let max = self.message_bytes_max;
+        let max = self.limits.message_bytes_max;
         RpcError::other(
             Code::ResourceExhausted,
             format!("grpc: received message larger than max ({bytes} vs. {max})"),
@@ -130,7 +136,7 @@ impl Requests {
 
 /// The largest size of the JSON of a request.
 pub(crate) fn json_bytes_max(limits: Limits) -> usize {
-    let Limits { message_bytes_max } = limits;
+    let Limits { message_bytes_max, .. } = limits;
     message_bytes_max
         .saturating_mul(JSON_BYTES_PER_MESSAGE_BYTE)
         .saturating_add(JSON_OVERHEAD_BYTES)

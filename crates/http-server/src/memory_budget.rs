@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
@@ -26,6 +27,10 @@ use tokio::time::{Instant, timeout_at};
 /// Requests and answers up to this size are served until the budget is used up completely.
 pub const SMALL_BYTES: usize = 16 << 10;
 
+/// A client that neither sends nor reads for this long loses the memory that others wait for. They
+/// wait for 7 s by default.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// What memory is held for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
@@ -33,6 +38,8 @@ pub enum Use {
     Answers,
     /// Answers that are being read from the disk.
     Reads,
+    /// Large responses to writes, from the proposal until they are sent.
+    WriteResponses,
     /// Messages of clients that are being received, or served.
     Requests,
     /// The first bytes of large messages that wait for their memory.
@@ -48,9 +55,10 @@ pub enum Use {
 }
 
 impl Use {
-    pub const ALL: [Use; 8] = [
+    pub const ALL: [Use; 9] = [
         Use::Answers,
         Use::Reads,
+        Use::WriteResponses,
         Use::Requests,
         Use::Waiting,
         Use::Proposals,
@@ -62,7 +70,7 @@ impl Use {
     /// Whether the memory holds data for a client, as opposed to data from a client.
     fn is_output(self) -> bool {
         match self {
-            Use::Answers | Use::Reads | Use::Watches | Use::Snapshots => true,
+            Use::Answers | Use::Reads | Use::WriteResponses | Use::Watches | Use::Snapshots => true,
             Use::Requests | Use::Waiting | Use::Proposals | Use::Unwritten => false,
         }
     }
@@ -72,6 +80,7 @@ impl Use {
         match self {
             Use::Answers => "answers",
             Use::Reads => "reads",
+            Use::WriteResponses => "write_responses",
             Use::Requests => "requests",
             Use::Waiting => "waiting",
             Use::Proposals => "proposals",
@@ -236,7 +245,16 @@ impl MemoryBudget {
         Ok(Reservation { budget: Arc::clone(self), by, bytes })
     }
 
-    pub(crate) fn has_waiters(&self) -> bool {
+    /// Whether work waits for the memory of responses that clients have not read.
+    pub(crate) fn needs_unread_memory(&self) -> bool {
+        let is_waiting =
+            |by| self.queue.lock().waiters.range((by, 0)..=(by, u64::MAX)).next().is_some();
+        let unread = self.held(Use::Answers) + self.held(Use::WriteResponses);
+        is_waiting(Use::WriteResponses)
+            || unread >= self.largest_request() && is_waiting(Use::Reads)
+    }
+
+    pub fn has_waiters(&self) -> bool {
         self.has_waiters.load(Ordering::SeqCst)
     }
 
@@ -260,6 +278,11 @@ impl MemoryBudget {
     }
 
     fn may_grant(&self, by: Use, bytes: usize) -> bool {
+        if by == Use::WriteResponses {
+            // Its waiters hold the memory of their requests, so they must not wait for that.
+            let held = self.held(by);
+            return held == 0 || held + bytes <= self.largest_request();
+        }
         let reading = if by == Use::Reads { self.held(Use::Reads) } else { 0 };
         (reading == 0 || reading + bytes <= self.largest_request()) && self.has_space(by, bytes)
     }
@@ -317,7 +340,6 @@ impl Drop for Reservation {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::time::Duration;
 
     use futures_util::FutureExt;
 

@@ -161,7 +161,7 @@ impl Backend for WaitingHost {
         }
         let has_gateway = is_for_clients && self.config.enable_grpc_gateway;
         if has_gateway && retcd_gateway::serves(request.uri().path()) {
-            let limits = retcd_gateway::Limits { message_bytes_max: settings.message_bytes_max };
+            let limits = retcd_gateway::Limits::new(settings.message_bytes_max);
             let response = retcd_gateway::handle(request, &**self, limits).await;
             return response.map(Body::from);
         }

@@ -68,6 +68,7 @@ mod open;
 pub mod reader;
 mod recent_reads;
 pub mod rejection;
+mod response_size;
 pub mod rules;
 pub mod schema;
 pub mod stamps;

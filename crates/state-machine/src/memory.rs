@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request;
+use retcd_btree::Key;
 
 use crate::machine::Config;
-use crate::mvcc::cost;
+use crate::mvcc::scan::bounds;
+use crate::mvcc::{KeyRange, cost};
 use crate::reader::Reader;
 use crate::store::Store;
 
@@ -23,6 +25,11 @@ pub(crate) const RECORD_BYTES: usize = 96;
 /// also holds a copy of the key.
 const DELETION_BYTES: u64 = 280;
 const DELETION_KEY_COPIES: u64 = 3;
+
+/// The memory that the deletion of a key takes until it is flushed.
+pub(crate) fn deletion_bytes(key_len: usize) -> u64 {
+    DELETION_BYTES + DELETION_KEY_COPIES * key_len as u64
+}
 
 /// The limits that may change while the member runs. They begin as the [`Config`] says.
 #[derive(Debug)]
@@ -63,11 +70,6 @@ impl Store {
         keys * KEY_BYTES + self.sizes.key_bytes + versions * VERSION_BYTES
     }
 
-    pub(crate) fn bytes_per_deleted_key(&self) -> u64 {
-        let key_bytes = self.sizes.key_bytes / self.index.len().max(1) as u64;
-        DELETION_BYTES + DELETION_KEY_COPIES * key_bytes
-    }
-
     fn growth_by_put(&self, put: &pb::PutRequest) -> Growth {
         let entry = self.index.get(&put.key);
         let copied = entry.filter(|_| put.ignore_value);
@@ -76,21 +78,33 @@ impl Store {
             adds_versions: true,
             attaches_keys: put.lease != 0 && entry.is_none_or(|entry| entry.lease() != put.lease),
             copied_bytes: copied.map_or(0, |entry| entry.newest.put_bytes()),
-            deleted_keys: 0,
+            ..Growth::default()
         }
     }
 
-    fn growth_by_delete(&self, delete: &pb::DeleteRangeRequest) -> Growth {
+    /// Visits the keys only if their lengths matter for whether they fit into `bytes_max`.
+    fn growth_by_delete(&self, delete: &pb::DeleteRangeRequest, bytes_max: u64) -> Growth {
         let deleted_keys = cost::keys(self, &delete.key, &delete.range_end);
-        Growth { deleted_keys, ..Growth::default() }
+        let range = KeyRange::new(&delete.key, &delete.range_end);
+        let mut deletion_bytes = deleted_keys * DELETION_BYTES;
+        let all_copies = DELETION_KEY_COPIES * self.sizes.key_bytes;
+        if deletion_bytes > bytes_max {
+            deletion_bytes += all_copies / self.index.len().max(1) as u64 * deleted_keys;
+        } else if all_copies > bytes_max / 4 && !range.is_empty() {
+            let (from, to) = bounds(range);
+            let add =
+                |key: Key<'_>, _: &_| deletion_bytes += DELETION_KEY_COPIES * key.len() as u64;
+            self.index.for_each_live(from, to, add);
+        }
+        Growth { deleted_keys, deletion_bytes, ..Growth::default() }
     }
 
     /// Counts both branches.
-    fn growth_by_txn(&self, txn: &pb::TxnRequest) -> Growth {
+    fn growth_by_txn(&self, txn: &pb::TxnRequest, bytes_max: u64) -> Growth {
         let parts = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
             Some(Request::RequestPut(put)) => self.growth_by_put(put),
-            Some(Request::RequestDeleteRange(delete)) => self.growth_by_delete(delete),
-            Some(Request::RequestTxn(nested)) => self.growth_by_txn(nested),
+            Some(Request::RequestDeleteRange(delete)) => self.growth_by_delete(delete, bytes_max),
+            Some(Request::RequestTxn(nested)) => self.growth_by_txn(nested, bytes_max),
             Some(Request::RequestRange(_)) | None => Growth::default(),
         });
         let mut all = parts.fold(Growth::default(), |all, part| Growth {
@@ -98,9 +112,13 @@ impl Store {
             adds_versions: all.adds_versions || part.adds_versions,
             attaches_keys: all.attaches_keys || part.attaches_keys,
             copied_bytes: all.copied_bytes + part.copied_bytes,
+            deletion_bytes: all.deletion_bytes + part.deletion_bytes,
             deleted_keys: all.deleted_keys + part.deleted_keys,
         });
-        all.deleted_keys = all.deleted_keys.min(self.index.live_len());
+        let live_keys = self.index.live_len();
+        let everything = live_keys * DELETION_BYTES + DELETION_KEY_COPIES * self.sizes.key_bytes;
+        all.deleted_keys = all.deleted_keys.min(live_keys);
+        all.deletion_bytes = all.deletion_bytes.min(everything);
         all
     }
 }
@@ -115,6 +133,8 @@ pub struct Growth {
     /// The size of the stored values that it writes again.
     pub copied_bytes: u64,
     pub deleted_keys: u64,
+    /// The memory that those take until they are flushed.
+    pub deletion_bytes: u64,
 }
 
 /// # Memory
@@ -128,16 +148,10 @@ impl Reader {
         gauges.index_bytes.load(Ordering::Relaxed) + gauges.lease_bytes.load(Ordering::Relaxed)
     }
 
-    /// The memory that a deleted key takes until it is flushed.
+    /// The approximate memory that the revocation of the largest lease will take.
     #[inline]
-    pub fn bytes_per_deleted_key(&self) -> u64 {
-        self.shared.gauges.bytes_per_deleted_key.load(Ordering::Relaxed)
-    }
-
-    /// The approximate number of keys of the largest lease, which one entry will delete.
-    #[inline]
-    pub fn largest_lease_keys(&self) -> u64 {
-        self.shared.gauges.largest_lease_keys.load(Ordering::Relaxed)
+    pub fn revocation_bytes(&self) -> u64 {
+        self.shared.gauges.revocation_bytes.load(Ordering::Relaxed)
     }
 
     /// Bytes of the values in memory.
@@ -171,11 +185,11 @@ impl Reader {
         self.shared.store.read().growth_by_put(put)
     }
 
-    pub fn growth_by_delete(&self, delete: &pb::DeleteRangeRequest) -> Growth {
-        self.shared.store.read().growth_by_delete(delete)
+    pub fn growth_by_delete(&self, delete: &pb::DeleteRangeRequest, bytes_max: u64) -> Growth {
+        self.shared.store.read().growth_by_delete(delete, bytes_max)
     }
 
-    pub fn growth_by_txn(&self, txn: &pb::TxnRequest) -> Growth {
-        self.shared.store.read().growth_by_txn(txn)
+    pub fn growth_by_txn(&self, txn: &pb::TxnRequest, bytes_max: u64) -> Growth {
+        self.shared.store.read().growth_by_txn(txn, bytes_max)
     }
 }

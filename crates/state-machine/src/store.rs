@@ -171,7 +171,7 @@ impl Shared {
     pub(crate) fn publish_lease_bytes(&self) {
         let lessor = self.lessor.lock();
         self.gauges.lease_bytes.store(lessor.memory_bytes(), Ordering::Relaxed);
-        self.gauges.largest_lease_keys.store(lessor.largest_key_count(), Ordering::Relaxed);
+        self.gauges.revocation_bytes.store(lessor.largest_revocation_bytes(), Ordering::Relaxed);
     }
 
     /// Makes the state at the end of a batch visible to those who do not lock the store.
@@ -232,9 +232,8 @@ pub(crate) struct Gauges {
     pub(crate) history_bytes: AtomicUsize,
     pub(crate) index_bytes: AtomicU64,
     /// Updated after each slice of entries.
-    pub(crate) bytes_per_deleted_key: AtomicU64,
     pub(crate) lease_bytes: AtomicU64,
-    pub(crate) largest_lease_keys: AtomicU64,
+    pub(crate) revocation_bytes: AtomicU64,
     pub(crate) is_reloading: AtomicBool,
     pub(crate) records: AtomicU64,
     pub(crate) record_bytes: AtomicU64,
@@ -253,7 +252,6 @@ impl Gauges {
         self.unwritten_bytes.store(unwritten, Ordering::Relaxed);
         self.cached_bytes.store(store.cached_bytes, Ordering::Relaxed);
         self.index_bytes.store(store.index_bytes(), Ordering::Relaxed);
-        self.bytes_per_deleted_key.store(store.bytes_per_deleted_key(), Ordering::Relaxed);
         self.auth_is_enabled.store(store.auth.is_enabled(), Ordering::Relaxed);
         self.auth_revision.store(store.auth.revision(), Ordering::Relaxed);
         self.has_limits.store(!store.limits.is_empty(), Ordering::Relaxed);

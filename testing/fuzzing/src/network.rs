@@ -271,7 +271,7 @@ pub(crate) fn put() -> pb::PutRequest {
     pb::PutRequest { key: "key".into(), value: "value".into(), lease: 7, ..Default::default() }
 }
 
-const LIMITS: Limits = Limits { message_bytes_max: MESSAGE_BYTES_MAX };
+const LIMITS: Limits = Limits::new(MESSAGE_BYTES_MAX);
 
 /// Runs what waits for nothing but its input.
 fn run<T>(work: impl Future<Output = T>) -> T {

@@ -284,7 +284,9 @@ impl Process {
         let mut raft = start::start_raft(&config, initial, &machine)
             .map_err(|error| StartError::Damaged(error.to_string()))?;
         if config.seed % 3 == 1 {
-            let window_bytes = 200 + config.seed % 2000;
+            // The checks of availability need a window that lasts for a round trip.
+            let scale = if environment.plan.round_trip_ms.is_none() { 1 } else { 200 };
+            let window_bytes = scale * (200 + config.seed % 2000);
             let capacity_bytes = 10 * window_bytes;
             raft.set_memory(retcd_consensus::Memory {
                 limit_bytes: u64::MAX,

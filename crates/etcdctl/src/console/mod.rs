@@ -40,7 +40,7 @@ pub(crate) use self::cluster::Cluster;
 use crate::doctor;
 
 /// Members and the client have lower limits, and report them.
-const LIMITS: retcd_gateway::Limits = retcd_gateway::Limits { message_bytes_max: 64 << 20 };
+const LIMITS: retcd_gateway::Limits = retcd_gateway::Limits::new(64 << 20);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The longest delay of the start for reading the cluster's name and color.
 const LABEL_TIMEOUT: Duration = Duration::from_secs(2);

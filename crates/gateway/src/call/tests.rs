@@ -8,7 +8,7 @@ use retcd_api::etcdserverpb::{PutRequest, PutResponse, WatchRequest, WatchRespon
 
 use super::*;
 
-pub(crate) const LIMITS: Limits = Limits { message_bytes_max: 1000 };
+pub(crate) const LIMITS: Limits = Limits::new(1000);
 
 /// A call that the services have received.
 #[derive(Debug, Clone, PartialEq, Eq)]

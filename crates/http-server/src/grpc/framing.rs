@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use crate::memory_budget::SMALL_BYTES;
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 use retcd_api::error::{Code, RpcError};
@@ -64,6 +65,13 @@ impl MessageReader {
         self.partial.extend_from_slice(data);
     }
 
+    /// The length of the next message, once its prefix has arrived.
+    pub fn next_len(&self) -> Option<usize> {
+        let available: &[u8] = if self.partial.is_empty() { &self.buffer } else { &self.partial };
+        let [_, length @ ..] = available.first_chunk::<FRAME_PREFIX_BYTES>()?;
+        Some(u32::from_be_bytes(*length) as usize)
+    }
+
     /// The next message, or `None` when it is incomplete.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, RpcError> {
         let available: &[u8] = if self.partial.is_empty() { &self.buffer } else { &self.partial };
@@ -93,7 +101,12 @@ impl MessageReader {
         let mut message = if self.partial.is_empty() {
             self.buffer.split_to(end)
         } else {
-            self.partial.split_to(end).freeze()
+            let message = self.partial.split_to(end).freeze();
+            if self.partial.len() < end && end > SMALL_BYTES {
+                // The rest would keep the whole buffer for as long as the stream lives.
+                self.partial = BytesMut::from(&self.partial[..]);
+            }
+            message
         };
         message.advance(FRAME_PREFIX_BYTES);
         if is_compressed { self.decompress(&message).map(Some) } else { Ok(Some(message)) }

@@ -13,10 +13,9 @@
 use std::collections::VecDeque;
 use std::task::Context;
 
-use retcd_api::error::{Code, RpcError};
-
 use super::connection::{Connection, OUTPUT_BYTES_MAX};
 use super::service::{Response, Service};
+use super::stalls;
 use super::streams::{Responding, Stage, Streams};
 use super::wakeups::Slot;
 use crate::grpc::Body;
@@ -68,6 +67,9 @@ impl<S: Service> Connection<S> {
     pub(super) fn respond_in_turn(&mut self, slot: Slot, response: Response) {
         let is_next = self.send_window > 0 && self.ready.0.is_empty() && self.queue.is_empty();
         let has_space = self.output.len() < OUTPUT_BYTES_MAX;
+        if stalls::is_large(&response) {
+            self.schedule_stall_check();
+        }
         let response = self.count_unsent(slot, response, has_space && is_next);
         if has_space && (is_next || matches!(response, Response::Failed(_))) {
             return self.respond(slot, response);
@@ -94,9 +96,7 @@ impl<S: Service> Connection<S> {
             return response;
         }
         if !has_few_streams && self.memory.is_used_up_by(Use::Answers) {
-            // After this code a client does not know whether its write was applied.
-            let text = "etcdserver: unread responses take too much memory; the response is dropped";
-            return Response::Failed(RpcError::other(Code::Unavailable, text));
+            return stalls::dropped_response();
         }
         stream.unsent = Some(Box::new(self.memory.take(Use::Answers, bytes)));
         response

@@ -96,8 +96,10 @@ pub(super) struct Connection<S: Service> {
     pub(super) now: Instant,
     /// No stream has an earlier deadline.
     pub(super) next_deadline: Option<Instant>,
-    /// When the messages that are still arriving are checked for progress.
-    pub(super) upload_check: Option<Instant>,
+    /// When the large requests and responses are checked for progress.
+    pub(super) stall_check: Option<Instant>,
+    /// A part of a large response was sent since the last such check.
+    pub(super) has_sent_data: bool,
 }
 
 pub(super) struct Continued {
@@ -160,7 +162,8 @@ impl<S: Service> Connection<S> {
             initial_send_window: DEFAULT_WINDOW,
             now: Instant::now(),
             next_deadline: None,
-            upload_check: None,
+            stall_check: None,
+            has_sent_data: false,
         }
     }
 
@@ -356,5 +359,6 @@ pub(super) fn new_stream<H>(id: u32, head: H, send_window: i64, receive_window: 
         deadline: None,
         incoming: None,
         unsent: None,
+        is_blocked: false,
     }
 }

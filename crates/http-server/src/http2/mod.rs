@@ -47,6 +47,7 @@ mod respond;
 mod response_fields;
 mod serve;
 mod service;
+mod stalls;
 mod streams;
 #[cfg(test)]
 mod tests;

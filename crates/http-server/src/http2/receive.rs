@@ -13,7 +13,6 @@ use super::request_fields::{self, check_trailers};
 use super::service::{Input, Reading, Service};
 use super::streams::Stage;
 use super::wakeups::Slot;
-use crate::memory_budget;
 
 /// Most frames of one header block. A limit in bytes alone would allow any number of empty ones.
 const HEADER_FRAMES_MAX: usize = 1_000;
@@ -27,9 +26,6 @@ const RECENT_BLOCK_BYTES_MAX: usize = 256;
 const UPLOAD_UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 /// A smaller frame is a whole request, whose response is such a sign.
 const UPLOAD_FRAME_BYTES_MIN: usize = 1 << 10;
-
-/// Two checks find a stalled message before the calls that wait for its memory time out.
-const UPLOAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 type Outcome = Result<(), Fault>;
 
@@ -159,30 +155,11 @@ impl<S: Service> Connection<S> {
                     stream.receive_window += increment;
                     frame::push_window_update(self.output.tail(), stream.id, increment as u32);
                 }
-                self.upload_check.get_or_insert(self.now + UPLOAD_CHECK_INTERVAL);
+                self.schedule_stall_check();
                 return;
             }
         };
         self.start_call(slot, Input::Message(outcome));
-    }
-
-    /// Refuses the messages that have stopped arriving while others wait for their memory.
-    pub(super) fn refuse_stalled_uploads(&mut self) {
-        if self.upload_check.take_if(|due| *due <= self.now).is_none() {
-            return;
-        }
-        let mut stalled = Vec::new();
-        for (slot, stream) in self.streams.iter_mut() {
-            if let Stage::Receiving(message) = &mut stream.stage {
-                self.upload_check = Some(self.now + UPLOAD_CHECK_INTERVAL);
-                if message.check_stalled() && self.memory.has_waiters() {
-                    stalled.push(slot);
-                }
-            }
-        }
-        for slot in stalled {
-            self.start_call(slot, Input::Message(Err(memory_budget::refusal())));
-        }
     }
 
     /// Forgets a stream whose request has ended after its response.

@@ -150,6 +150,7 @@ impl<S: Service> Connection<S> {
         let window = stream.send_window.min(self.send_window);
         let len = responding.data.len().min(BODY_BYTES_MAX).min(window.max(0) as usize);
         if len > 0 {
+            (self.has_sent_data, stream.is_blocked) = (true, false);
             stream.send_window -= len as i64;
             self.send_window -= len as i64;
             self.output.tail().put_slice(&frame::head(len, kind::DATA, 0, id));

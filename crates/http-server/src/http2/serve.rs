@@ -267,8 +267,8 @@ where
 
     /// Makes sure that the timer wakes the task for what is due next. It may come too early, but not too late.
     fn arm_timer(&mut self) {
-        let Connection { next_deadline, upload_check, .. } = self.connection;
-        let due = [next_deadline, upload_check, self.keepalive_due(), self.drain_due()];
+        let Connection { next_deadline, stall_check, .. } = self.connection;
+        let due = [next_deadline, stall_check, self.keepalive_due(), self.drain_due()];
         let due = due.into_iter().flatten().min();
         let Some(due) = due else { return };
         match &mut self.timer {
@@ -288,7 +288,7 @@ where
         }
         self.timer = None;
         self.connection.expire();
-        self.connection.refuse_stalled_uploads();
+        self.connection.end_stalled_calls();
         if self.drain_due().is_some_and(|due| due <= self.connection.now) {
             self.connection.drain();
         }

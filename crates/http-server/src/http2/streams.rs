@@ -30,6 +30,8 @@ pub(super) struct Stream<H> {
     pub(super) is_received: bool,
     /// The stream waits for its turn to send.
     pub(super) is_queued: bool,
+    /// Its response could not be sent at the last stall check, nor since.
+    pub(super) is_blocked: bool,
     /// Of the announced length, if there is one, what has not arrived yet.
     pub(super) announced: Option<u64>,
     pub(super) deadline: Option<Instant>,

@@ -11,8 +11,8 @@ use retcd_state_machine::Growth;
 
 use super::CallContext;
 
-/// A delete of this many keys always passes, so that a full member can be emptied.
-const SMALL_DELETE_KEYS: u64 = 2000;
+/// An entry may always take this much, so that a member beyond its limit can be emptied.
+const ENTRY_BYTES_MIN: u64 = 8 << 20;
 /// A value is held as it was read, as a new record, compressed, and in a page of the database. The
 /// rest is for the allocator, which does not reuse large blocks at once.
 const VALUE_COPIES: u64 = 6;
@@ -29,14 +29,14 @@ pub(crate) fn check_delete(
     if delete.range_end.is_empty() {
         return Ok(());
     }
-    check(calls, calls.reader.growth_by_delete(delete))
+    check(calls, calls.reader.growth_by_delete(delete, entry_bytes(calls)))
 }
 
 pub(crate) fn check_txn(calls: &CallContext, txn: &pb::TxnRequest) -> Result<(), RpcError> {
     if !is_full(calls) && !writes_stored_data(txn) {
         return Ok(());
     }
-    check(calls, calls.reader.growth_by_txn(txn))
+    check(calls, calls.reader.growth_by_txn(txn, entry_bytes(calls)))
 }
 
 /// A lease counts as a version, so that the owners of existing keys can still register again.
@@ -47,14 +47,20 @@ pub(crate) fn check_lease_grant(calls: &CallContext) -> Result<(), RpcError> {
 #[inline]
 fn is_full(calls: &CallContext) -> bool {
     let limits = IndexLimits::of(calls.local.account().voters_limit());
-    let index_bytes = calls.reader.index_bytes();
-    index_bytes >= limits.for_keys() || is_lease_full(calls, limits.for_entry(index_bytes))
+    calls.reader.index_bytes() >= limits.for_keys() || is_lease_full(calls)
 }
 
-/// Whether the expiry of the largest lease, which cannot be refused, needs all of `entry_bytes`.
+/// Whether the expiry of the largest lease, which cannot be refused, needs all that an entry has.
 #[inline]
-fn is_lease_full(calls: &CallContext, entry_bytes: u64) -> bool {
-    calls.reader.largest_lease_keys() * calls.reader.bytes_per_deleted_key() > entry_bytes
+fn is_lease_full(calls: &CallContext) -> bool {
+    calls.reader.revocation_bytes() > entry_bytes(calls)
+}
+
+/// The memory that every voter has for the apply of one entry.
+#[inline]
+fn entry_bytes(calls: &CallContext) -> u64 {
+    let limits = IndexLimits::of(calls.local.account().voters_limit());
+    limits.for_entry(calls.reader.index_bytes()).max(ENTRY_BYTES_MIN)
 }
 
 /// Whether the transaction may change far more than its own size.
@@ -80,12 +86,12 @@ fn check(calls: &CallContext, growth: Growth) -> Result<(), RpcError> {
     {
         return refusal("delete keys and compact the history, or raise the limit");
     }
-    let entry_bytes = limits.for_entry(index_bytes);
-    if (growth.adds_keys || growth.attaches_keys) && is_lease_full(calls, entry_bytes) {
+    if (growth.adds_keys || growth.attaches_keys) && is_lease_full(calls) {
         return refusal("delete keys of the largest lease, or raise the limit");
     }
-    let keys_max = (entry_bytes / calls.reader.bytes_per_deleted_key()).max(SMALL_DELETE_KEYS);
-    if growth.deleted_keys > keys_max {
+    let entry_bytes = entry_bytes(calls);
+    if growth.deletion_bytes > entry_bytes {
+        let keys_max = entry_bytes / growth.deletion_bytes.div_ceil(growth.deleted_keys.max(1));
         return refusal(&format!("delete at most {keys_max} keys in one request"));
     }
     let copied_max = (entry_bytes / VALUE_COPIES).max(calls.config.max_request_bytes as u64);

@@ -128,6 +128,24 @@ impl LargeAnswers {
         }
     }
 
+    /// Builds an answer that needs about `bytes` on the way, once the memory is available.
+    pub(crate) async fn build(
+        &self,
+        bytes: u64,
+        build: impl Future<Output = Result<Answer, RpcError>>,
+    ) -> Result<Answer, RpcError> {
+        let memory = self.local.memory();
+        let bytes = as_size(bytes).min(memory.largest_request());
+        if bytes <= SMALL_BYTES {
+            return build.await;
+        }
+        let deadline = Instant::now() + self.disk_reads.timeout();
+        let _building = memory.wait_for(Use::Reads, bytes, deadline).await?;
+        let answer = build.await?;
+        let held = memory.take(Use::Answers, answer.body.len());
+        Ok(Answer { body: counted(answer.body, held), ..answer })
+    }
+
     /// Like [`read`](Self::read), for a small result.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
@@ -206,12 +224,12 @@ fn as_size(bytes: u64) -> usize {
 }
 
 /// The body of an answer, counted in the budget until the last reference to it is gone.
-pub(crate) fn counted(body: Vec<u8>, held: Reservation) -> Bytes {
-    Bytes::from_owner(Held { body, _held: held })
+pub(crate) fn counted(body: impl Into<Bytes>, held: Reservation) -> Bytes {
+    Bytes::from_owner(Held { body: body.into(), _held: held })
 }
 
 struct Held {
-    body: Vec<u8>,
+    body: Bytes,
     _held: Reservation,
 }
 

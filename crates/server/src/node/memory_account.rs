@@ -56,7 +56,7 @@ impl MemoryAccount {
     }
 }
 
-/// Keeps the shares in step with the limit and the index. Never returns.
+/// Resizes the shares as the limit and the index change. Never returns.
 pub(crate) async fn run(node: &Node) {
     let account = node.local.account();
     let mut limit = account.plan().limit_bytes;

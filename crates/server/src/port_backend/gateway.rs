@@ -3,24 +3,32 @@
 use std::ops::Deref;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use retcd_api::error::RpcError;
 use retcd_gateway::{Answers, Message, Requests};
 use retcd_http_server::grpc::{Body, MessageReader, MessageStream, Metadata};
-use retcd_http_server::memory_budget::Use;
+use retcd_http_server::memory_budget::{MemoryBudget, Reservation, SMALL_BYTES, Use};
 use retcd_ports::client_port::Client;
 use retcd_routes::{Rpc, unknown_method};
 use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::traces::Tracer;
+use tokio::time::Instant;
 
 use crate::services::Services;
 use crate::services::dispatch::{self, execute};
 use retcd_ports::calls::{
     Call, CountedStream, MessageSource, Requests as CallRequests, SharedCall,
 };
+
+/// A response is held encoded, decoded and as text.
+const JSON_COPIES: usize = 3;
+/// How long a response of a stream waits for its memory before the stream fails.
+const STREAM_WAIT: Duration = Duration::from_secs(30);
 
 /// The gRPC services, for the calls of one gateway request.
 pub(crate) struct InProcessServices<'a> {
@@ -55,9 +63,16 @@ impl InProcessServices<'_> {
 }
 
 /// The responses of a streaming call, or the error if it could not be opened.
-fn responses(body: Result<Body, RpcError>, call: SharedCall) -> Result<Box<dyn Answers>, RpcError> {
+fn responses(
+    services: &Services,
+    body: Result<Body, RpcError>,
+    call: SharedCall,
+) -> Result<Box<dyn Answers>, RpcError> {
+    let memory = services.node.local.memory().clone();
     match body {
-        Ok(body) => Ok(Box::new(Unframed::new(CountedStream::new(body.into_stream(), call)))),
+        Ok(body) => {
+            Ok(Box::new(Unframed::new(CountedStream::new(body.into_stream(), call), memory)))
+        }
         Err(error) => {
             call.lock().end(Some(&error));
             Err(error)
@@ -90,7 +105,11 @@ impl retcd_gateway::Services for InProcessServices<'_> {
         }
         // A transaction's ranges are nested fields, so the JSON conversion needs the whole message.
         let bytes = usize::try_from(rest.remaining()).unwrap_or(usize::MAX);
-        let _held = services.node.local.memory().reserve(Use::Answers, bytes.saturating_mul(3))?;
+        let _held = services
+            .node
+            .local
+            .memory()
+            .reserve(Use::Answers, bytes.saturating_mul(JSON_COPIES))?;
         let mut pieces = rest.into_pieces().boxed();
         while let Some(piece) = pieces.next().await {
             first.extend_from_slice(&piece?);
@@ -108,7 +127,11 @@ impl retcd_gateway::Services for InProcessServices<'_> {
             self.begin(self.services.node.local.metrics().clone(), method, &metadata)?;
         let call = call.shared();
         call.lock().received(&request);
-        responses(dispatch::server_stream(rpc, self.services, &metadata, request), call)
+        responses(
+            self.services,
+            dispatch::server_stream(rpc, self.services, &metadata, request),
+            call,
+        )
     }
 
     fn bidi_stream(
@@ -122,7 +145,11 @@ impl retcd_gateway::Services for InProcessServices<'_> {
         let call = call.shared();
         let requests =
             CallRequests::Gateway(Box::new(JsonRequests { requests, call: call.clone() }));
-        responses(dispatch::bidi_stream(rpc, self.services, &metadata, requests), call)
+        responses(
+            self.services,
+            dispatch::bidi_stream(rpc, self.services, &metadata, requests),
+            call,
+        )
     }
 }
 
@@ -145,19 +172,50 @@ impl MessageSource for JsonRequests {
 struct Unframed {
     stream: CountedStream,
     reader: MessageReader,
+    memory: Arc<MemoryBudget>,
+    /// The memory of a large response while it is collected.
+    held: Option<Reservation>,
+    /// The memory of its text, which is sent before the next response is taken.
+    sent: Option<Reservation>,
+    waiting: Option<BoxFuture<'static, Result<Reservation, RpcError>>>,
 }
 
 impl Unframed {
-    fn new(stream: CountedStream) -> Self {
+    fn new(stream: CountedStream, memory: Arc<MemoryBudget>) -> Self {
         // Responses of this member are not compressed, and need no size limit.
-        Unframed { stream, reader: MessageReader::new(usize::MAX, false) }
+        let reader = MessageReader::new(usize::MAX, false);
+        Unframed { stream, reader, memory, held: None, sent: None, waiting: None }
+    }
+
+    /// Waits for the memory of the next response, if that is large.
+    fn poll_memory(&mut self, context: &mut Context<'_>) -> Poll<Result<(), RpcError>> {
+        let bytes = self.reader.next_len().unwrap_or(0);
+        if bytes <= SMALL_BYTES || self.held.is_some() {
+            return Poll::Ready(Ok(()));
+        }
+        let waiting = self.waiting.get_or_insert_with(|| {
+            let memory = self.memory.clone();
+            let bytes = bytes.saturating_mul(JSON_COPIES).min(memory.largest_request());
+            Box::pin(async move {
+                memory.wait_for(Use::Reads, bytes, Instant::now() + STREAM_WAIT).await
+            })
+        });
+        let held = ready!(waiting.as_mut().poll(context));
+        self.waiting = None;
+        Poll::Ready(held.map(|held| self.held = Some(held)))
     }
 }
 
 impl Answers for Unframed {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, RpcError>>> {
+        self.sent = None;
         loop {
+            if let Err(error) = ready!(self.poll_memory(context)) {
+                return Poll::Ready(Some(Err(error)));
+            }
             if let Some(message) = self.reader.next_message().transpose() {
+                let bytes = message.as_ref().map_or(0, |message| 2 * message.len());
+                self.sent = self.held.take().map(|_| self.memory.take(Use::Answers, bytes));
                 return Poll::Ready(Some(message));
             }
             match ready!(self.stream.poll_messages(context)) {

@@ -14,13 +14,16 @@ use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_http_server::http_response;
-use retcd_http_server::memory_budget::{MemoryBudget, SMALL_BYTES};
+use retcd_http_server::memory_budget::{self, MemoryBudget, SMALL_BYTES, STALL_TIMEOUT};
 use retcd_http_server::received_message::ReceivedMemory;
+use tokio::time::{Sleep, sleep};
 
 /// The memory reserved for one request body.
 pub(super) struct Account {
     budget: Arc<MemoryBudget>,
     memory: Mutex<ReceivedMemory>,
+    /// The request has a length. Other bodies may be streams, which pause at any time.
+    is_announced: bool,
     /// Why the rest of the body was not read.
     refusal: Mutex<Option<RpcError>>,
 }
@@ -42,7 +45,12 @@ impl Account {
         let mut memory = ReceivedMemory::default();
         memory.reserve(length.unwrap_or(0), budget)?;
         let memory = Mutex::new(memory);
-        Ok(Some(Arc::new(Account { budget: budget.clone(), memory, refusal: Mutex::default() })))
+        Ok(Some(Arc::new(Account {
+            budget: budget.clone(),
+            memory,
+            is_announced: length.is_some(),
+            refusal: Mutex::default(),
+        })))
     }
 
     pub(super) fn refusal(&self) -> Option<RpcError> {
@@ -62,9 +70,33 @@ pub(super) fn refuse(error: &RpcError) -> Response<Bytes> {
 
 /// A request body that charges the received bytes to its [`Account`].
 pub(super) struct ReceivedBody<B> {
-    pub(super) body: B,
-    pub(super) account: Option<Arc<Account>>,
-    pub(super) received: usize,
+    body: B,
+    account: Option<Arc<Account>>,
+    received: usize,
+    /// Runs while the client sends nothing.
+    silence: Option<Pin<Box<Sleep>>>,
+}
+
+impl<B> ReceivedBody<B> {
+    pub(super) fn new(body: B, account: Option<Arc<Account>>) -> Self {
+        ReceivedBody { body, account, received: 0, silence: None }
+    }
+
+    /// Is ready once an announced body has stopped arriving while others wait for its memory.
+    fn poll_stalled(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let Some(account) = self.account.as_ref().filter(|it| it.is_announced) else {
+            return Poll::Pending;
+        };
+        loop {
+            let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
+            ready!(silence.as_mut().poll(context));
+            self.silence = None;
+            if account.budget.has_waiters() {
+                *account.refusal.lock() = Some(memory_budget::refusal());
+                return Poll::Ready(());
+            }
+        }
+    }
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Body for ReceivedBody<B> {
@@ -76,7 +108,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ReceivedBody<B> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ()>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
+            return self.poll_stalled(context).map(|()| Some(Err(())));
+        };
+        self.silence = None;
         let Some(Ok(frame)) = frame else { return Poll::Ready(frame.map(|_| Err(()))) };
         let Some(account) = self.account.clone() else { return Poll::Ready(Some(Ok(frame))) };
         self.received += frame.data_ref().map_or(0, Bytes::len);
@@ -110,7 +145,7 @@ mod tests {
         for (bytes, is_refused) in [(BUDGET / 4, false), (BUDGET, true)] {
             let account = Account::open(&headers(None), &budget).unwrap();
             let body = Full::new(Bytes::from(vec![0; bytes]));
-            let body = ReceivedBody { body, account: account.clone(), received: 0 };
+            let body = ReceivedBody::new(body, account.clone());
             assert_eq!(body.collect().await.is_err(), is_refused);
             assert_eq!(budget.held(Use::Requests), if is_refused { 0 } else { bytes });
             assert_eq!(account.unwrap().refusal().is_some(), is_refused);

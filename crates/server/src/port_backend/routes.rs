@@ -6,11 +6,13 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use retcd_http_server::grpc::Body;
 use retcd_http_server::http_response;
+use retcd_http_server::memory_budget::{SMALL_BYTES, Use};
 use retcd_routes::AdminRoute;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::gateway::InProcessServices;
 use super::received_body::{self, Account, ReceivedBody};
+use crate::calls::large_answers::counted;
 use crate::services::Services;
 use retcd_ports::admin::{self, access};
 use retcd_ports::client_port::{Client, Settings, UpgradeSlot};
@@ -117,13 +119,22 @@ where
             return received_body::refuse(&error).map(Body::Plain);
         }
     };
-    let request = request.map(|body| ReceivedBody { body, account: account.clone(), received: 0 });
+    let request = request.map(|body| ReceivedBody::new(body, account.clone()));
     let in_process = InProcessServices { services, client, tracer: settings.tracer.as_ref() };
-    let response = retcd_gateway::handle(request, &in_process, limits(settings)).await;
+    let mut response =
+        retcd_gateway::handle(request, &in_process, limits(settings, services)).await;
     if let Some(error) = account.and_then(|account| account.refusal()) {
         return received_body::refuse(&error).map(Body::Plain);
     }
-    response.map(Body::from)
+    let memory = services.node.local.memory();
+    response.extensions_mut().insert(memory.clone());
+    response.map(|body| match body {
+        retcd_gateway::Body::Whole(text) if text.len() > SMALL_BYTES => {
+            let held = memory.take(Use::Answers, text.len());
+            Body::Plain(counted(text, held))
+        }
+        body => body.into(),
+    })
 }
 
 /// Serves the gateway call of a connection that was upgraded to a WebSocket.
@@ -135,9 +146,12 @@ pub(crate) async fn websocket(
     settings: &Settings,
 ) {
     let in_process = InProcessServices { services, client, tracer: settings.tracer.as_ref() };
-    upgrade.serve(io, &in_process, limits(settings)).await;
+    upgrade.serve(io, &in_process, limits(settings, services)).await;
 }
 
-fn limits(settings: &Settings) -> retcd_gateway::Limits {
-    retcd_gateway::Limits { message_bytes_max: settings.message_bytes_max }
+fn limits(settings: &Settings, services: &Services) -> retcd_gateway::Limits {
+    /// The memory of one JSON value while a request is converted.
+    const VALUE_BYTES: usize = 256;
+    let values_max = services.node.local.memory().largest_request() / VALUE_BYTES;
+    retcd_gateway::Limits { message_bytes_max: settings.message_bytes_max, values_max }
 }

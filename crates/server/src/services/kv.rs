@@ -19,7 +19,7 @@ use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::limits::Call;
 use retcd_state_machine::mvcc::{self, Chunk};
 use retcd_state_machine::watch::Topic;
-use retcd_state_machine::{Reader, check};
+use retcd_state_machine::{Reader, Response, check};
 
 use super::Services;
 use crate::calls::large_answers::counted;
@@ -28,6 +28,8 @@ use crate::calls::{Answer, HeaderKind, decode, growth, guard, mixed_cluster};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
 
+/// A write whose response is no larger needs no reservation for it.
+const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// The decoded form of this many operations needs no reservation.
 const SMALL_TXN_OPS: usize = 512;
 
@@ -40,10 +42,10 @@ pub(super) async fn put(
     guard::check_quota(&services.calls, check::charge::put(&request)).await?;
     check::put(&request).map_err(|rejection| RpcError::from(&rejection))?;
     growth::check_put(&services.calls, &request)?;
-    let (pending, meters) =
+    let (pending, charge) =
         propose(services, metadata, Action::Put(&request), Request::Put, &request).await?;
     drop(request);
-    Ok(meters.counted(&services.calls, pending.await?.into()))
+    Ok(charge.answer(services, pending.await?))
 }
 
 /// Proposes a write of keys, if the limits allow it.
@@ -53,7 +55,7 @@ async fn propose(
     action: Action<'_>,
     request: Request,
     message: &impl Message,
-) -> Result<(Pending, ResponseMeters), RpcError> {
+) -> Result<(Pending, ResponseCharge), RpcError> {
     let caller = guard::authenticate(&services.calls, metadata).await?;
     mixed_cluster::check(&services.calls, caller.as_ref(), action).await?;
     let demand = Demand::new(
@@ -63,10 +65,36 @@ async fn propose(
         Call::Write(message.encoded_len() as u64),
     );
     let meters = metering::admit(&services.calls, demand).await?;
-    Ok((
-        services.node.proposer.propose_by(demand.author, request, message, caller.as_ref())?,
-        meters,
-    ))
+    let (memory, bytes) = (services.node.local.memory(), services.reader.response_bytes(action));
+    let mut held = None;
+    if bytes > SMALL_RESPONSE_BYTES {
+        let deadline = tokio::time::Instant::now() + services.node.local.request_timeout();
+        let bytes = bytes.min(memory.largest_request());
+        held = Some(Box::pin(memory.wait_for(Use::WriteResponses, bytes, deadline)).await?);
+    }
+    let pending =
+        services.node.proposer.propose_by(demand.author, request, message, caller.as_ref())?;
+    Ok((pending, ResponseCharge { meters, _held: held }))
+}
+
+/// What the response to a write counts against.
+struct ResponseCharge {
+    meters: ResponseMeters,
+    /// Its estimated size.
+    _held: Option<Reservation>,
+}
+
+impl ResponseCharge {
+    #[inline]
+    fn answer(self, services: &Services, Response { revision, body }: Response) -> Answer {
+        let body = if body.len() > SMALL_BYTES {
+            let held = services.node.local.memory().take(Use::WriteResponses, body.len());
+            counted(body, held)
+        } else {
+            body.into()
+        };
+        self.meters.counted(&services.calls, Answer::at(revision, body))
+    }
 }
 
 /// Releases a lock or a leadership. Exempt from limits, because other clients wait for the release.
@@ -93,11 +121,11 @@ pub(super) async fn delete_range(
     let request: pb::DeleteRangeRequest = decode(message)?;
     check::delete_range(&request).map_err(|rejection| RpcError::from(&rejection))?;
     growth::check_delete(&services.calls, &request)?;
-    let (pending, meters) =
+    let (pending, charge) =
         propose(services, metadata, Action::DeleteRange(&request), Request::DeleteRange, &request)
             .await?;
     drop(request);
-    Ok(meters.counted(&services.calls, pending.await?.into()))
+    Ok(charge.answer(services, pending.await?))
 }
 
 pub(super) async fn range(
@@ -161,10 +189,10 @@ pub(super) async fn txn(
     }
     growth::check_txn(&services.calls, &request)?;
     let checks = mixed_cluster::RevisionChecks::add(&services.reader, &mut request);
-    let (pending, meters) =
+    let (pending, charge) =
         propose(services, metadata, Action::Txn(&request), Request::Txn, &request).await?;
     drop(request);
-    Ok(meters.counted(&services.calls, checks.remove(pending.await?).into()))
+    Ok(charge.answer(services, checks.remove(pending.await?)))
 }
 
 /// Reserves the memory of a large transaction before it is decoded: an operation of two bytes takes

@@ -8,6 +8,7 @@ use retcd_api::{etcdserverpb::LeaseCheckpoint, leasepb};
 use retcd_mutants::{Mutant, is_on};
 
 use super::expiry::{Instant, Item, NEVER, Queue, instant, spread};
+use crate::memory::deletion_bytes;
 
 /// The longest time to live that a client may ask for.
 pub const MAX_TTL_SECS: i64 = 9_000_000_000;
@@ -16,8 +17,8 @@ const NANOS_PER_SEC: u64 = 1_000_000_000;
 /// The memory of a lease with its set of keys, and of an attached key without its name.
 const LEASE_BYTES: u64 = 352;
 const ATTACHED_KEY_BYTES: u64 = 88;
-/// Leases are counted by size in steps of this many keys.
-const SIZE_STEP_KEYS: usize = 1024;
+/// Leases are counted by the memory of their revocation, in steps of this size.
+const SIZE_STEP_BYTES: u64 = 256 << 10;
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -94,7 +95,7 @@ pub struct Lessor {
     leases: BTreeMap<i64, Entry>,
     /// The memory of all attached keys.
     attached_bytes: u64,
-    /// For each multiple of [`SIZE_STEP_KEYS`], in order: the leases with at least that many keys.
+    /// For each multiple of [`SIZE_STEP_BYTES`], in order: the number of leases that reach it.
     large_leases: Vec<usize>,
     is_primary: bool,
     /// The number of the next grant.
@@ -121,6 +122,8 @@ struct Entry {
     queued: Instant,
     grant: u64,
     keys: BTreeSet<Box<[u8]>>,
+    /// The memory that the deletion of the keys takes.
+    revocation_bytes: u64,
 }
 
 fn attached_bytes(key: &[u8]) -> u64 {
@@ -185,7 +188,7 @@ impl Lessor {
         self.expiries.sweep(self.leases.len(), |item| is_queued(&self.leases, item));
         self.checkpoints.sweep(self.leases.len(), |item| of_lease(&self.leases, item).is_some());
         self.attached_bytes -= entry.keys.iter().map(|key| attached_bytes(key)).sum::<u64>();
-        self.uncount_sizes(0..entry.keys.len() / SIZE_STEP_KEYS);
+        self.count_size(entry.revocation_bytes, 0);
         Ok(entry.keys.into_iter().collect())
     }
 
@@ -197,12 +200,9 @@ impl Lessor {
         if !entry.keys.contains(key) {
             entry.keys.insert(key.into());
             self.attached_bytes += attached_bytes(key);
-            if entry.keys.len().is_multiple_of(SIZE_STEP_KEYS) {
-                match self.large_leases.get_mut(entry.keys.len() / SIZE_STEP_KEYS - 1) {
-                    Some(count) => *count += 1,
-                    None => self.large_leases.push(1),
-                }
-            }
+            let before = entry.revocation_bytes;
+            entry.revocation_bytes += deletion_bytes(key.len());
+            self.count_size(before, before + deletion_bytes(key.len()));
         }
         true
     }
@@ -210,22 +210,35 @@ impl Lessor {
     /// Detaches a key from a lease; unknown ones are ignored. The lease exists on without keys.
     pub fn detach(&mut self, id: i64, key: &[u8]) {
         let Some(entry) = self.leases.get_mut(&id) else { return };
-        let steps = entry.keys.len() / SIZE_STEP_KEYS;
         if entry.keys.remove(key) {
             self.attached_bytes -= attached_bytes(key);
-            let steps_left = entry.keys.len() / SIZE_STEP_KEYS;
-            self.uncount_sizes(steps_left..steps);
+            let before = entry.revocation_bytes;
+            entry.revocation_bytes -= deletion_bytes(key.len());
+            self.count_size(before, before - deletion_bytes(key.len()));
         }
     }
 
-    fn uncount_sizes(&mut self, steps: std::ops::Range<usize>) {
-        self.large_leases[steps].iter_mut().for_each(|count| *count -= 1);
-        while self.large_leases.pop_if(|count| *count == 0).is_some() {}
+    /// Records that the revocation of one lease has changed its size.
+    fn count_size(&mut self, old_bytes: u64, new_bytes: u64) {
+        let steps = |bytes| usize::try_from(bytes / SIZE_STEP_BYTES).expect("keys are in memory");
+        let (old, new, counts) = (steps(old_bytes), steps(new_bytes), &mut self.large_leases);
+        if new > old {
+            counts.resize(new.max(counts.len()), 0);
+            counts[old..new].iter_mut().for_each(|count| *count += 1);
+        } else {
+            counts[new..old].iter_mut().for_each(|count| *count -= 1);
+            while counts.pop_if(|count| *count == 0).is_some() {}
+        }
     }
 
-    /// The number of keys of the largest lease, rounded down.
-    pub fn largest_key_count(&self) -> u64 {
-        (self.large_leases.len() * SIZE_STEP_KEYS) as u64
+    /// The memory that the deletion of the keys of a lease takes; 0 if there is no such lease.
+    pub fn revocation_bytes(&self, id: i64) -> u64 {
+        self.leases.get(&id).map_or(0, |entry| entry.revocation_bytes)
+    }
+
+    /// The highest [`revocation_bytes`](Self::revocation_bytes), rounded down.
+    pub fn largest_revocation_bytes(&self) -> u64 {
+        self.large_leases.len() as u64 * SIZE_STEP_BYTES
     }
 
     /// The approximate memory of all leases and their keys.
@@ -455,6 +468,7 @@ impl Lessor {
             queued: NEVER,
             grant,
             keys: BTreeSet::new(),
+            revocation_bytes: 0,
         };
         self.leases.insert(id, entry);
     }
@@ -538,17 +552,17 @@ mod tests {
     #[test]
     fn the_size_of_the_largest_lease_follows_its_keys() {
         let mut lessor = lessor();
-        for (id, count) in [(1, 3072_u32), (2, 1500)] {
-            lessor.grant(id, 60, SECOND).unwrap();
-            (0..count).for_each(|key| assert!(lessor.attach(id, &key.to_be_bytes())));
-        }
-        assert_eq!(lessor.largest_key_count(), 3072);
-        lessor.detach(1, &[0; 4]);
-        assert_eq!(lessor.largest_key_count(), 2048);
+        let long_key = vec![7; 200_000];
+        lessor.grant(1, 60, SECOND).unwrap();
+        lessor.grant(2, 60, SECOND).unwrap();
+        (0..1000_u32).for_each(|key| assert!(lessor.attach(1, &key.to_be_bytes())));
+        assert_eq!(lessor.largest_revocation_bytes(), SIZE_STEP_BYTES);
+        lessor.attach(2, &long_key);
+        assert_eq!(lessor.largest_revocation_bytes(), 2 * SIZE_STEP_BYTES);
+        lessor.detach(2, &long_key);
+        assert_eq!(lessor.largest_revocation_bytes(), SIZE_STEP_BYTES);
         lessor.revoke(1).unwrap();
-        assert_eq!(lessor.largest_key_count(), 1024);
-        lessor.revoke(2).unwrap();
-        assert_eq!((lessor.largest_key_count(), lessor.memory_bytes()), (0, 0));
+        assert_eq!((lessor.largest_revocation_bytes(), lessor.memory_bytes()), (0, LEASE_BYTES));
     }
 
     #[test]

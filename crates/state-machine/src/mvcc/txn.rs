@@ -279,13 +279,17 @@ fn run_op(
             if let Some(out) = out.filter(|_| writer.has_answer()) {
                 put_header(writer.newest_revision(), out);
                 let (query, at) = (Query::new(request), read_at(request, writer.newest_revision()));
-                let limits = Limits { whole_bytes: writer.answer_left(), ..Limits::NONE };
+                let left = writer.answer_left();
+                let limits = Limits { whole_bytes: left, held_bytes: left, ..Limits::NONE };
                 let start = out.len();
-                let rest = writer.fetch(|view| {
+                let unbuilt_bytes = writer.fetch(|view| {
                     out.truncate(start);
-                    query.answer(view, at, limits, out)
+                    match query.answer(view, at, limits, out) {
+                        Err(ScanError::TooLarge(bytes)) => Ok(bytes),
+                        rest => Ok(rest?.as_ref().map_or(0, Rest::len)),
+                    }
                 })?;
-                writer.may_answer(out.len() as u64 + rest.as_ref().map_or(0, Rest::len));
+                writer.may_answer(out.len() as u64 + unbuilt_bytes);
             }
             Ok(1)
         }

@@ -31,6 +31,9 @@ use crate::calls::metering::{self, Demand, ResponseMeters};
 use crate::calls::{Answer, HeaderKind, decode, growth, guard, mixed_cluster};
 use crate::node::Request;
 
+/// The memory of a lease while the list of all leases is sorted and encoded.
+const LISTED_LEASE_BYTES: u64 = 40;
+
 pub(super) async fn grant(
     services: &Services,
     metadata: &Metadata,
@@ -99,20 +102,27 @@ pub(super) async fn time_to_live(
         meters =
             metering::admit_read(&services.calls, metadata, Action::ReadLease(request.id)).await?.1;
     }
-    let (response, revision) = if services.node.status.is_leader() {
-        services.node.reads.read_barrier().await?;
-        read_time_to_live(services, request.id, request.keys)
-    } else {
-        let response = time_to_live_from_leader(services, &request).await?;
-        (response, services.reader.revision())
+    // A list of the keys takes less memory than their deletion.
+    let bytes =
+        if request.keys { services.reader.lessor().revocation_bytes(request.id) / 2 } else { 0 };
+    let read = async {
+        let (response, revision) = if services.node.status.is_leader() {
+            services.node.reads.read_barrier().await?;
+            read_time_to_live(services, request.id, request.keys)
+        } else {
+            let response = time_to_live_from_leader(services, &request).await?;
+            (response, services.reader.revision())
+        };
+        Ok(Answer::message(HeaderKind::Full { revision }, &response))
     };
+    let answer = services.large_answers.build(bytes, read).await?;
     if request.keys
         && services.reader.auth_is_enabled()
         && auth_revision != services.reader.auth_revision()
     {
         return Err(RpcError::AuthOldRevision);
     }
-    Ok(meters.counted(&services.calls, Answer::message(HeaderKind::Full { revision }, &response)))
+    Ok(meters.counted(&services.calls, answer))
 }
 
 /// Reads a lease from this member, with the revision of the read. Only the leader knows the remaining time.
@@ -162,9 +172,13 @@ pub(super) async fn leases(services: &Services, metadata: &Metadata) -> Result<A
     guard::require_authenticated(&services.calls, metadata).await?;
     services.node.reads.read_barrier().await?;
     let caller = guard::authorize(&services.calls, metadata, Action::ReadAllLeases).await?;
-    let leases =
-        services.reader.lessor().leases().into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    let header = HeaderKind::Full { revision: services.reader.revision() };
-    guard::check_auth_revision(&services.calls, caller.as_ref())?;
-    Ok(Answer::message(header, &pb::LeaseLeasesResponse { header: None, leases }))
+    let bytes = services.reader.lessor().len() as u64 * LISTED_LEASE_BYTES;
+    let list = async {
+        let leases = services.reader.lessor().leases();
+        let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
+        let header = HeaderKind::Full { revision: services.reader.revision() };
+        guard::check_auth_revision(&services.calls, caller.as_ref())?;
+        Ok(Answer::message(header, &pb::LeaseLeasesResponse { header: None, leases }))
+    };
+    services.large_answers.build(bytes, list).await
 }

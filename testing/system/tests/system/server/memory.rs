@@ -95,7 +95,7 @@ async fn every_member_refuses_keys_that_the_smallest_voter_cannot_hold() {
     assert_eq!(refusal.code(), Code::ResourceExhausted);
     assert!(refusal.message().contains("memory limit of 67 MB"), "{refusal}");
     let doctor = etcdctl_of(&cluster, 0).run(&["doctor", "--no-hashes"]);
-    assert!(format!("{doctor:?}").contains("of the memory that"), "{doctor:?}");
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("of the memory that"), "{doctor:?}");
 
     client.put(put(0, 10)).await.unwrap();
     let deleted = client.delete_range(delete(0..count / 4)).await.unwrap().into_inner();
