@@ -20,6 +20,9 @@ pub(crate) const LIMIT_BYTES_MIN: u64 = 64 * MIB;
 const BASE_BYTES: u64 = 16 * MIB;
 /// What a member with a full index still needs, besides a quarter of the rest.
 const WORKING_BYTES: u64 = 64 * MIB;
+/// Large values are copied on their way through sockets, the WAL and the database. The cache leaves
+/// this much for those copies, since it shrinks too slowly for a burst.
+const BURST_BYTES: u64 = 64 * MIB;
 const CACHE_BYTES_MAX: u64 = 128 * MIB;
 const HISTORY_BYTES: (u64, u64) = (4 * MIB, 16 * MIB);
 const BACKUP_BYTES: (u64, u64) = (4 * MIB, 64 * MIB);
@@ -92,7 +95,7 @@ impl MemorySettings {
         let cache = match self.cache_bytes {
             0 => {
                 let left = (limit / 16 * 13).saturating_sub(others + wanted);
-                CACHE_BYTES_MAX.min(free / 4).min(left)
+                CACHE_BYTES_MAX.min((free.saturating_sub(BURST_BYTES) / 4).max(free / 16)).min(left)
             }
             bytes => bytes,
         };
@@ -182,13 +185,13 @@ mod tests {
     fn the_shares_shrink_as_the_index_grows() {
         let with_index = |index| MemoryUse { index_bytes: index * MIB, ..MemoryUse::default() };
         assert_eq!(mebibytes(DEFAULTS, 1024, with_index(0)), [128, 128]);
-        assert_eq!(mebibytes(DEFAULTS, 1024, with_index(720)), [40, 53]);
+        assert_eq!(mebibytes(DEFAULTS, 1024, with_index(720)), [24, 53]);
     }
 
     #[test]
     fn memory_without_a_share_shrinks_the_cache_before_the_request_budget() {
         let resident = |size| MemoryUse { resident_bytes: size * MIB, ..MemoryUse::default() };
-        assert_eq!(mebibytes(DEFAULTS, 128, resident(20)), [24, 32]);
+        assert_eq!(mebibytes(DEFAULTS, 128, resident(20)), [8, 32]);
         assert_eq!(mebibytes(DEFAULTS, 128, resident(70)), [2, 32]);
         assert_eq!(mebibytes(DEFAULTS, 128, resident(100)), [0, 12]);
         assert_eq!(mebibytes(DEFAULTS, 128, resident(120)), [0, 8]);

@@ -145,7 +145,7 @@ impl MemoryBudget {
 
     /// The unwritten changes at which a follower stops asking for entries.
     pub fn unwritten_bytes_max(&self) -> usize {
-        self.limit() / 4 * 3
+        self.limit() / 2
     }
 
     pub fn held(&self, by: Use) -> usize {
@@ -281,7 +281,7 @@ impl MemoryBudget {
         if by == Use::WriteResponses {
             // Its waiters hold the memory of their requests, so they must not wait for that.
             let held = self.held(by);
-            return held == 0 || held + bytes <= self.largest_request();
+            return held == 0 || held + bytes <= self.limit() / 2;
         }
         let reading = if by == Use::Reads { self.held(Use::Reads) } else { 0 };
         (reading == 0 || reading + bytes <= self.largest_request()) && self.has_space(by, bytes)

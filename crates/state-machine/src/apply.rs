@@ -180,6 +180,8 @@ impl<'l> Applier<'_, 'l> {
                 if let (true, Err(Rejection::OverLimit(exceeded))) = (is_awaited, &outcome) {
                     self.store.limits.count_refusal(exceeded);
                 }
+                let response_bytes = outcome.as_ref().map_or(0, |response| response.body.len());
+                self.budget.visited_keys += response_bytes as u64 / cost::COPIED_BYTES_PER_KEY;
                 applied.exceeds_quota = !fits_quota && outcome.is_ok();
                 outcome
             }

@@ -283,7 +283,7 @@ impl Process {
         };
         let mut raft = start::start_raft(&config, initial, &machine)
             .map_err(|error| StartError::Damaged(error.to_string()))?;
-        if config.seed % 3 == 1 {
+        if environment.plan.seed % 3 == 1 && !config.seed.is_multiple_of(4) {
             // The checks of availability need a window that lasts for a round trip.
             let scale = if environment.plan.round_trip_ms.is_none() { 1 } else { 200 };
             let window_bytes = scale * (200 + config.seed % 2000);

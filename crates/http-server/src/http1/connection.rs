@@ -17,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::head::{self, BodyFraming, Head};
 use super::wire::{RequestBody, Wire};
-use crate::memory_budget::{MemoryBudget, STALL_TIMEOUT};
 
 /// How long a client may take to send a head, from its first byte.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -33,8 +32,6 @@ pub(super) const WRITTEN_BYTES: usize = 64 << 10;
 ///
 /// `read`: input that was read from `io` already. After `stop` is cancelled, the running request is the last one. After
 /// a response with the status 101, returns the connection with its unused input, for the upgraded protocol.
-///
-/// A response that is charged to a [`MemoryBudget`] has that budget among its extensions.
 pub async fn serve<IO, S, F, B>(
     io: IO,
     read: Bytes,
@@ -170,7 +167,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Connection<IO> {
         };
         let mut out = Vec::with_capacity(512);
         head::write(&mut out, info.version, &parts, framing, connection);
-        let memory = parts.extensions.get::<Arc<MemoryBudget>>().cloned();
         drop(parts);
         if is_upgrade {
             self.write(&out).await?;
@@ -179,7 +175,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Connection<IO> {
         if info.is_head {
             self.write(&out).await?;
         } else {
-            self.write_body(out, body, framing, memory.as_deref()).await?;
+            self.write_body(out, body, framing).await?;
         }
         let is_over = self.wire.lock().is_body_finished();
         if is_over {
@@ -198,7 +194,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Connection<IO> {
         mut out: Vec<u8>,
         mut body: B,
         framing: BodyFraming,
-        memory: Option<&MemoryBudget>,
     ) -> io::Result<()>
     where
         B: Body<Data = Bytes, Error: Display> + Unpin,
@@ -214,8 +209,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Connection<IO> {
                         let _ = write!(out, "{:x}\r\n", data.len());
                     }
                     if data.len() > JOINED_BYTES_MAX {
-                        self.write_charged(&out, memory).await?;
-                        self.write_charged(&data, memory).await?;
+                        self.write(&out).await?;
+                        self.write(&data).await?;
                         out.clear();
                     } else {
                         out.extend_from_slice(&data);
@@ -292,24 +287,15 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Connection<IO> {
         timeout(LINGER_TIMEOUT, rest).await.unwrap_or(false)
     }
 
-    async fn write(&self, data: &[u8]) -> io::Result<()> {
-        self.write_charged(data, None).await
-    }
-
-    /// Fails if the client stops reading while others wait for `memory`.
-    async fn write_charged(
-        &self,
-        mut data: &[u8],
-        memory: Option<&MemoryBudget>,
-    ) -> io::Result<()> {
+    async fn write(&self, mut data: &[u8]) -> io::Result<()> {
         while !data.is_empty() {
-            let write = |context: &mut Context<'_>| self.wire.lock().poll_write(context, data);
-            match unless_stalled(write, memory).await? {
+            let write = std::future::poll_fn(|context| self.wire.lock().poll_write(context, data));
+            match write.await? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
                 written => data = &data[written..],
             }
         }
-        unless_stalled(|context| self.wire.lock().poll_flush(context), memory).await
+        std::future::poll_fn(|context| self.wire.lock().poll_flush(context)).await
     }
 
     async fn shut_down(&self) -> io::Result<()> {
@@ -323,21 +309,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Connection<IO> {
             let discard =
                 std::future::poll_fn(|context| self.wire.lock().poll_discard_input(context));
             let _ = timeout(LINGER_TIMEOUT, pin!(discard)).await;
-        }
-    }
-}
-
-async fn unless_stalled<T>(
-    poll: impl FnMut(&mut Context<'_>) -> Poll<io::Result<T>> + Unpin,
-    memory: Option<&MemoryBudget>,
-) -> io::Result<T> {
-    let mut work = std::future::poll_fn(poll);
-    let Some(memory) = memory else { return work.await };
-    loop {
-        match Box::pin(timeout(STALL_TIMEOUT, &mut work)).await {
-            Ok(result) => return result,
-            Err(elapsed) if memory.needs_unread_memory() => return Err(elapsed.into()),
-            Err(_) => {}
         }
     }
 }

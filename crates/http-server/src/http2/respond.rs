@@ -17,6 +17,7 @@ use super::service::{Response, Service};
 use super::streams::{Responding, Stage};
 use super::wakeups::Slot;
 use crate::grpc::{Body, MessageLengths};
+use crate::memory_budget::SMALL_BYTES;
 
 /// How long a request may take to end after its response is complete. Some clients take it for a failure when they are asked
 /// at once to send no more. A whole response other than gRPC waits until then itself.
@@ -159,9 +160,13 @@ impl<S: Service> Connection<S> {
             }
             self.output.push(responding.data.split_to(len));
         }
+        let is_large = responding.data.len() > SMALL_BYTES;
         // A stream without room in its window waits for an update.
         if responding.data.is_empty() || stream.send_window > 0 {
             self.enqueue(slot);
+        }
+        if is_large {
+            self.schedule_stall_check();
         }
         self.limit_ending(slot);
         self.update_window(slot);

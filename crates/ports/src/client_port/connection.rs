@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use retcd_api::http2::frame::PREFACE as HTTP2_PREFACE;
 use retcd_http_server::http1;
 use retcd_http_server::http2;
+use retcd_http_server::stall_guard::StallGuard;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -63,6 +64,7 @@ async fn serve_http1<IO, B: Backend>(
 {
     let upgrade = Mutex::new(None);
     let service = |request| backend.http(request, &client, &settings, &upgrade);
+    let io = StallGuard::new(io, backend.memory().clone());
     let upgraded = http1::serve(io, head, service, &stop).await;
     let (Some((io, head)), Some(upgrade)) = (upgraded, upgrade.into_inner()) else { return };
     let io = Rewound { head, io };

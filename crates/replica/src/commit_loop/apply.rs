@@ -82,8 +82,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         match raft.memory().filter(|_| !raft.is_restoring() && !environment.is_disk_full()) {
             Some(memory) => {
                 let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
-                limit.bytes = size(memory.capacity_bytes + memory.window_bytes);
-                limit.long_entry_bytes = size(memory.capacity_bytes / 3);
+                limit.bytes = size(2 * memory.capacity_bytes);
+                limit.long_entry_bytes = size(memory.capacity_bytes / 2);
             }
             None => *limit = ApplyLimit::NONE,
         }

@@ -22,18 +22,21 @@ pub(crate) fn check_put(calls: &CallContext, put: &pb::PutRequest) -> Result<(),
     if is_full(calls) { check(calls, calls.reader.growth_by_put(put)) } else { Ok(()) }
 }
 
-pub(crate) fn check_delete(
+pub(crate) async fn check_delete(
     calls: &CallContext,
     delete: &pb::DeleteRangeRequest,
 ) -> Result<(), RpcError> {
     if delete.range_end.is_empty() {
         return Ok(());
     }
+    catch_up(calls).await?;
     check(calls, calls.reader.growth_by_delete(delete, entry_bytes(calls)))
 }
 
-pub(crate) fn check_txn(calls: &CallContext, txn: &pb::TxnRequest) -> Result<(), RpcError> {
-    if !is_full(calls) && !writes_stored_data(txn) {
+pub(crate) async fn check_txn(calls: &CallContext, txn: &pb::TxnRequest) -> Result<(), RpcError> {
+    if writes_stored_data(txn) {
+        catch_up(calls).await?;
+    } else if !is_full(calls) {
         return Ok(());
     }
     check(calls, calls.reader.growth_by_txn(txn, entry_bytes(calls)))
@@ -42,6 +45,11 @@ pub(crate) fn check_txn(calls: &CallContext, txn: &pb::TxnRequest) -> Result<(),
 /// A lease counts as a version, so that the owners of existing keys can still register again.
 pub(crate) fn check_lease_grant(calls: &CallContext) -> Result<(), RpcError> {
     check(calls, Growth { adds_versions: true, ..Growth::default() })
+}
+
+/// A follower that lags may not have the keys that a request would change.
+async fn catch_up(calls: &CallContext) -> Result<(), RpcError> {
+    if calls.status.is_leader() { Ok(()) } else { Box::pin(calls.reads.read_barrier()).await }
 }
 
 #[inline]

@@ -17,6 +17,7 @@ use super::environment::ServerEnvironment;
 use super::handle::Node;
 use super::mailbox::ReplyTo;
 use super::parked_runtime::ParkedRuntime;
+use super::response_memory::ResponseMemory;
 use super::short_timer::ShortTimer;
 use super::{disk_jobs, inline_commit};
 
@@ -29,6 +30,7 @@ pub(crate) struct Committer {
     pub(super) timer: ShortTimer,
     pub(crate) log_threads: LogThreads<Write>,
     turns: [Arc<Counter>; 5],
+    response_memory: ResponseMemory,
 }
 
 type Environment = ServerEnvironment<Node>;
@@ -48,6 +50,7 @@ impl Committer {
             timer,
             log_threads,
             turns,
+            response_memory: ResponseMemory::default(),
         }
     }
 
@@ -110,8 +113,18 @@ impl Committer {
             self.log_threads.submit(write);
         }
         let long = if mode.applies_long_entries() { LongEntry::Apply } else { LongEntry::Leave };
-        while let Some(mut apply) = commit.begin_apply(environment) {
-            MutexGuard::unlocked(locked, || apply.run(long))?;
+        while commit.has_to_apply() {
+            let must_wait = self.response_memory.must_wait(&self.node);
+            if must_wait && long == LongEntry::Leave {
+                return Ok(Progress::Stalled);
+            }
+            let Some(mut apply) = commit.begin_apply(environment) else { break };
+            MutexGuard::unlocked(locked, || {
+                if must_wait {
+                    self.response_memory.wait(&self.node);
+                }
+                apply.run(long)
+            })?;
             (commit, environment) = self.unless_failed(locked)?;
             commit.end_apply(apply, environment)?;
             if long == LongEntry::Leave && commit.has_to_apply() {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, RwLock};
@@ -42,6 +42,8 @@ struct SlotKey {
 #[derive(Default)]
 pub(crate) struct Mailbox {
     state: Mutex<MailboxState>,
+    /// The size of the posted responses.
+    response_bytes: AtomicUsize,
     /// This thread has watch streams.
     has_watchers: AtomicBool,
     /// The read topics for which this thread's watchers expect a progress notification.
@@ -70,8 +72,11 @@ impl Mailbox {
         if answers.is_empty() && !has_events {
             return;
         }
+        let bytes = answers.iter().flat_map(|(_, outcome)| outcome).map(|it| it.body.len()).sum();
         let waker = {
             let mut state = self.state.lock();
+            self.response_bytes
+                .store(self.response_bytes().saturating_add(bytes), Ordering::Relaxed);
             if state.answers.is_empty() {
                 std::mem::swap(&mut state.answers, answers);
             } else {
@@ -113,6 +118,10 @@ impl Mailbox {
         *self.topics.write() = topics;
     }
 
+    pub(super) fn response_bytes(&self) -> usize {
+        self.response_bytes.load(Ordering::Relaxed)
+    }
+
     pub(super) fn has_watchers(&self) -> bool {
         self.has_watchers.load(Ordering::Relaxed)
     }
@@ -134,6 +143,7 @@ impl Mailbox {
                 return Poll::Pending;
             }
             std::mem::swap(&mut state.answers, scratch);
+            self.response_bytes.store(0, Ordering::Relaxed);
             let has_events = std::mem::take(&mut state.has_events);
             Delivery { has_events, reads: std::mem::take(&mut state.reads) }
         };

@@ -98,7 +98,7 @@ pub(crate) fn update(node: &Node, limit: u64) {
     raft.set_memory(Memory {
         limit_bytes: limit,
         capacity_bytes: budget.unwritten_bytes_max() as u64,
-        window_bytes: budget.largest_request().min(WINDOW_BYTES_MAX) as u64,
+        window_bytes: (budget.limit() / 8).min(WINDOW_BYTES_MAX) as u64,
     });
     account.voters_limit.store(raft.memory_limit().unwrap_or(u64::MAX), Ordering::Relaxed);
 }

@@ -57,6 +57,7 @@ mod proposer;
 mod reads;
 mod renewals;
 mod request;
+pub(crate) mod response_memory;
 mod short_timer;
 mod slow_reads;
 mod status;

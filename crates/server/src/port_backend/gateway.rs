@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
-use retcd_api::error::RpcError;
+use retcd_api::error::{Code, RpcError};
 use retcd_gateway::{Answers, Message, Requests};
 use retcd_http_server::grpc::{Body, MessageReader, MessageStream, Metadata};
 use retcd_http_server::memory_budget::{MemoryBudget, Reservation, SMALL_BYTES, Use};
@@ -192,6 +192,10 @@ impl Unframed {
         let bytes = self.reader.next_len().unwrap_or(0);
         if bytes <= SMALL_BYTES || self.held.is_some() {
             return Poll::Ready(Ok(()));
+        }
+        if bytes > self.memory.largest_request() {
+            let text = "etcdserver: the response is too large for JSON within the memory limit";
+            return Poll::Ready(Err(RpcError::other(Code::ResourceExhausted, text)));
         }
         let waiting = self.waiting.get_or_insert_with(|| {
             let memory = self.memory.clone();

@@ -121,13 +121,11 @@ where
     };
     let request = request.map(|body| ReceivedBody::new(body, account.clone()));
     let in_process = InProcessServices { services, client, tracer: settings.tracer.as_ref() };
-    let mut response =
-        retcd_gateway::handle(request, &in_process, limits(settings, services)).await;
+    let response = retcd_gateway::handle(request, &in_process, limits(settings, services)).await;
     if let Some(error) = account.and_then(|account| account.refusal()) {
         return received_body::refuse(&error).map(Body::Plain);
     }
     let memory = services.node.local.memory();
-    response.extensions_mut().insert(memory.clone());
     response.map(|body| match body {
         retcd_gateway::Body::Whole(text) if text.len() > SMALL_BYTES => {
             let held = memory.take(Use::Answers, text.len());

@@ -28,8 +28,9 @@ use crate::calls::{Answer, HeaderKind, decode, growth, guard, mixed_cluster};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
 
-/// A write whose response is no larger needs no reservation for it.
-const SMALL_RESPONSE_BYTES: usize = 4 << 10;
+/// A write whose response is no larger does not wait for its memory. The apply
+/// [waits](crate::node::response_memory) if too many such responses are unsent.
+const SMALL_RESPONSE_BYTES: usize = 128 << 10;
 /// The decoded form of this many operations needs no reservation.
 const SMALL_TXN_OPS: usize = 512;
 
@@ -69,7 +70,7 @@ async fn propose(
     let mut held = None;
     if bytes > SMALL_RESPONSE_BYTES {
         let deadline = tokio::time::Instant::now() + services.node.local.request_timeout();
-        let bytes = bytes.min(memory.largest_request());
+        let bytes = bytes.min(memory.limit() / 2);
         held = Some(Box::pin(memory.wait_for(Use::WriteResponses, bytes, deadline)).await?);
     }
     let pending =
@@ -120,7 +121,7 @@ pub(super) async fn delete_range(
 ) -> Result<Answer, RpcError> {
     let request: pb::DeleteRangeRequest = decode(message)?;
     check::delete_range(&request).map_err(|rejection| RpcError::from(&rejection))?;
-    growth::check_delete(&services.calls, &request)?;
+    growth::check_delete(&services.calls, &request).await?;
     let (pending, charge) =
         propose(services, metadata, Action::DeleteRange(&request), Request::DeleteRange, &request)
             .await?;
@@ -187,7 +188,7 @@ pub(super) async fn txn(
         }
         return answer;
     }
-    growth::check_txn(&services.calls, &request)?;
+    growth::check_txn(&services.calls, &request).await?;
     let checks = mixed_cluster::RevisionChecks::add(&services.reader, &mut request);
     let (pending, charge) =
         propose(services, metadata, Action::Txn(&request), Request::Txn, &request).await?;

@@ -76,7 +76,7 @@ impl Member for LocalMember<'_> {
         request: &pb::TxnRequest,
     ) -> Result<(Pending, Option<Identity>), RpcError> {
         guard::check_quota(&self.services.calls, check::charge::txn(request)).await?;
-        growth::check_txn(&self.services.calls, request)?;
+        growth::check_txn(&self.services.calls, request).await?;
         let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
         mixed_cluster::check(&self.services.calls, caller.as_ref(), Action::Txn(request)).await?;
         let call = Call::Write(request.encoded_len() as u64);

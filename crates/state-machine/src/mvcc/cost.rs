@@ -17,7 +17,7 @@ pub const LONG_KEYS: u64 = 2000;
 /// Passing over this many index entries takes about as long as reading one key.
 const ENTRIES_PER_KEY: u64 = 16;
 /// So does copying this much of a value.
-const COPIED_BYTES_PER_KEY: u64 = 1 << 10;
+pub(crate) const COPIED_BYTES_PER_KEY: u64 = 1 << 10;
 
 pub(crate) fn keys(store: &Store, key: &[u8], range_end: &[u8]) -> u64 {
     let range = KeyRange::new(key, range_end);

@@ -76,12 +76,13 @@ impl World {
         self.wait_for_probes();
     }
 
-    fn probe_read(&mut self, id: u64) {
+    fn probe_read(&mut self, id: u64) -> u64 {
         let call = self.probes.begin(format!("a read at {id}"), self.environment.now);
         if let Some(member) = self.members.get_mut(&id) {
             let (process, disk) = member.parts();
             process.read_barrier(call, disk, &mut self.environment);
         }
+        call
     }
 
     /// One stream renews all leases for longer than their TTL.
@@ -138,19 +139,26 @@ impl World {
                 format!("the {disk:?} disk of {hung} hangs, and the leaders are {leaders:?}");
             self.environment.checkers.violations.push(text);
         }
+        let mut calls_at_hung = Vec::new();
         for &id in voters {
-            // The server fails the calls of a blocked member.
-            if id != hung || !self.process(id).replica.is_blocked() {
-                self.probe_read(id);
-                let now = self.environment.now;
-                let call = self.probes.begin(format!("a write at {id} beside {hung}"), now);
-                self.process(id).propose(call, alarm_list(), now);
+            let read = self.probe_read(id);
+            let now = self.environment.now;
+            let write = self.probes.begin(format!("a write at {id} beside {hung}"), now);
+            self.process(id).propose(write, alarm_list(), now);
+            if id == hung {
+                calls_at_hung.extend([read, write]);
             }
             let call = self.probes.begin(format!("a keep-alive at {id}"), self.environment.now);
             let World { members, network, environment, .. } = self;
             renew(call, Vec::new(), id, members, network, environment);
         }
-        self.wait_for_probes();
+        while !self.probes.open.is_empty() && self.environment.checkers.violations.is_empty() {
+            // The server fails the calls of a blocked member, also those that already wait.
+            if self.process(hung).replica.is_blocked() {
+                self.probes.open.retain(|call, _| !calls_at_hung.contains(call));
+            }
+            self.step();
+        }
         self.process(hung).local.hung_disk = None;
         // Until a member with a higher priority has the leadership back.
         self.run(10 * ELECTION_STEPS);

@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
+use prost::Message;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::lease_client::LeaseClient;
-use retcd_api::etcdserverpb::request_op::Request::RequestPut;
+use retcd_api::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
 use retcd_api::etcdserverpb::watch_client::WatchClient;
 use retcd_api::etcdserverpb::watch_request::RequestUnion::CreateRequest;
 use retcd_api::etcdserverpb::{self as pb};
@@ -218,4 +219,47 @@ async fn small_requests_with_a_large_effect_are_refused_with_the_cause() {
         assert_eq!((response.canceled, response.compact_revision), (true, revision + 1));
         assert!(response.cancel_reason.contains("memory limit"), "{response:?}");
     }
+}
+
+#[tokio::test]
+async fn all_losers_of_a_compare_and_swap_get_the_large_value() {
+    let cluster = Cluster::start(Plan::new(1).with_args(&[SMALL_LIMIT])).await;
+    let mut client = KvClient::new(cluster.channel(0));
+    client.put(put(0, 1_000_000)).await.unwrap();
+    let get = pb::RangeRequest { key: key(0), ..Default::default() };
+    let create = pb::TxnRequest {
+        compare: vec![pb::Compare { key: key(0), ..Default::default() }],
+        failure: vec![pb::RequestOp { request: Some(RequestRange(get)) }],
+        ..txn([put(0, 1)].into_iter())
+    };
+    let mut losers = JoinSet::new();
+    for _ in 0..100 {
+        let (mut client, create) = (client.clone(), create.clone());
+        losers.spawn(async move { client.txn(create).await.unwrap().get_ref().encoded_len() });
+    }
+    assert!(losers.join_all().await.into_iter().all(|bytes| bytes > 1_000_000));
+}
+
+#[tokio::test]
+async fn a_delete_counts_the_length_of_its_own_keys() {
+    let cluster = Cluster::start(Plan::new(1).with_args(&[SMALL_LIMIT])).await;
+    let mut client = KvClient::new(cluster.channel(0));
+    for first in (0..10_000).step_by(100) {
+        client.txn(txn((first..first + 100).map(|number| put(number, 1)))).await.unwrap();
+    }
+    for number in 10_000..10_200 {
+        let key = [&key(number)[..], &[0; 100_000]].concat().into();
+        client.put(pb::PutRequest { key, ..Default::default() }).await.unwrap();
+    }
+    let refusal = client.delete_range(delete(10_000..10_200)).await.unwrap_err();
+    assert!(refusal.message().contains("delete at most"), "{refusal}");
+    client.delete_range(delete(0..10_100)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_json_request_with_too_many_values_is_refused() {
+    let cluster = Cluster::start(Plan::new(1).with_args(&[SMALL_LIMIT])).await;
+    let body = format!(r#"{{"compare":[{}{{}}]}}"#, "{},".repeat(100_000));
+    let refusal = http::post(&cluster.endpoint(0), "/v3/kv/txn", &body).json();
+    assert!(refusal["message"].as_str().unwrap().contains("JSON values"), "{refusal}");
 }
