@@ -70,14 +70,14 @@ unsafe impl GlobalAlloc for Allocator {
 #[cfg(target_os = "linux")]
 const PURGE_DELAY: libc::c_int = 15;
 
-/// Whether freed pages go back to the kernel almost at once, or after mimalloc's default of a second.
+/// Sets how long freed pages are kept before they go back to the kernel. The default is a second.
 #[cfg(target_os = "linux")]
-pub(crate) fn purge_eagerly(is_eager: bool) {
+pub(crate) fn set_purge_delay(delay_ms: libc::c_long) {
     unsafe extern "C" {
         fn mi_option_set(option: libc::c_int, value: libc::c_long);
     }
     // SAFETY: this stores one word. A thread that reads the old value only purges at another time.
-    unsafe { mi_option_set(PURGE_DELAY, if is_eager { 10 } else { 1000 }) }
+    unsafe { mi_option_set(PURGE_DELAY, delay_ms) }
 }
 
 #[cfg(test)]

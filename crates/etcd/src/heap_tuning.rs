@@ -15,6 +15,8 @@ use crate::allocator;
 const BYTES_PER_THREAD: u64 = 16 << 20;
 /// What the heap may grow by between two checks.
 const MARGIN_BYTES: u64 = 384 << 20;
+/// The same with a purge delay of 10 ms, which keeps about 50 MiB under a load of large values.
+const DELAYED_BYTES: u64 = 160 << 20;
 /// The first and the longest interval between checks. A start may load a large index at once.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -26,13 +28,16 @@ pub(crate) fn start(config: &Config) {
     let sets_purging = std::env::var_os("MIMALLOC_PURGE_DELAY").is_none();
     let tune = move || {
         let heap_bytes = host::anonymous_bytes().unwrap_or(0);
-        let is_tight = heap_bytes + MARGIN_BYTES > memory.limit() / 4 * 3;
+        let usable_bytes = memory.limit() / 4 * 3;
+        let lacks = |bytes| heap_bytes + bytes > usable_bytes;
+        let is_tight = lacks(MARGIN_BYTES);
         if sets_huge_pages {
             let _ =
                 disable_transparent_huge_pages(is_tight || heap_bytes < BYTES_PER_THREAD * threads);
         }
         if sets_purging {
-            allocator::purge_eagerly(is_tight);
+            let delay_ms = if is_tight { 10 } else { 1000 };
+            allocator::set_purge_delay(if lacks(DELAYED_BYTES) { 0 } else { delay_ms });
         }
     };
     tune();
