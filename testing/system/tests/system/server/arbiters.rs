@@ -89,7 +89,14 @@ async fn the_last_copy_is_reported_and_cannot_be_removed() {
     };
     cluster.until("a second copy", copies).await;
     assert_eq!(cluster.status(0).await.unwrap().errors, [""; 0]);
-    etcdctl_of(&cluster, 1).expect(&["member", "remove", &id]);
+    // The second copy may still depend on the arbiter's log, which does not count for a removal.
+    let removes = async |it: &mut Cluster| {
+        let outcome = etcdctl_of(it, 1).run(&["member", "remove", &id]);
+        let error = String::from_utf8_lossy(&outcome.stderr);
+        assert!(outcome.code == 0 || error.contains("no other voter has all data"), "{error}");
+        outcome.code == 0
+    };
+    cluster.until("the removal", removes).await;
 }
 
 #[tokio::test]

@@ -121,7 +121,7 @@ fn a_slow_watch_delays_no_other_and_loses_no_event() {
     let mut others = [Watch::open(&member, &all), Watch::open(&member, &json!({"key": "aw=="}))];
     let mut writer = Client::connect(&member);
     let put = json!({"key": "aw==", "value": "AAAA".repeat(VALUE_BYTES / 3)}).to_string();
-    let (mut before, mut most) = (0, 0);
+    let (mut before, mut after) = (0, usize::MAX);
     for revision in 2..PUTS + 2 {
         let begun = Instant::now();
         let response = writer.call("/v3/kv/put", &put);
@@ -133,12 +133,14 @@ fn a_slow_watch_delays_no_other_and_loses_no_event() {
         match revision {
             // During the first half, the recent history that members keep in memory for watches grows to its limit.
             _ if revision < PUTS / 2 => before = before.max(anonymous_bytes(&mut member)),
-            _ => most = most.max(anonymous_bytes(&mut member)),
+            // Buffered events would stay, while a slow flush only causes a peak.
+            _ if revision > PUTS / 10 * 9 => after = after.min(anonymous_bytes(&mut member)),
+            _ => {}
         }
     }
     assert!(
-        most < before + EVENT_BYTES / 8,
-        "{most} bytes after {before}: the member buffers unread events"
+        after < before + EVENT_BYTES / 8,
+        "{after} bytes after {before}: the member buffers unread events"
     );
     let metric = |series| http::metric(&member.endpoint(), series);
     assert!(metric("retcd_watch_lag_revisions") > 100, "the metric shows the lag");

@@ -248,7 +248,7 @@ async fn a_delete_counts_the_length_of_its_own_keys() {
         client.txn(txn((first..first + 100).map(|number| put(number, 1)))).await.unwrap();
     }
     for number in 10_000..10_200 {
-        let key = [&key(number)[..], &[0; 100_000]].concat().into();
+        let key = [&key(number)[..], &vec![0; 100_000]].concat().into();
         client.put(pb::PutRequest { key, ..Default::default() }).await.unwrap();
     }
     let refusal = client.delete_range(delete(10_000..10_200)).await.unwrap_err();
