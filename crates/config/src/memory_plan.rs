@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! |  1/8: kernel  | 16 MiB |  key index →  |                     free                     |
-//!   page cache,     threads,                 requests 1/3, value cache 1/4, backup 1/8,
+//!   page cache,     threads,                 requests 1/3, value cache ≤ 1/4, backup 1/8,
 //!   sockets         buffers                  history 1/32; the rest is for maintenance
 //! ```
 //!

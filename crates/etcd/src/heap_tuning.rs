@@ -15,7 +15,8 @@ use crate::allocator;
 const BYTES_PER_THREAD: u64 = 16 << 20;
 /// What the heap may grow by between two checks.
 const MARGIN_BYTES: u64 = 384 << 20;
-/// The same with a purge delay of 10 ms, which keeps about 50 MiB under a load of large values.
+/// With less free memory than this, freed pages are returned at once. Even a purge delay of 10 ms
+/// keeps about 50 MiB under a load of large values.
 const DELAYED_BYTES: u64 = 160 << 20;
 /// The first and the longest interval between checks. A start may load a large index at once.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);

@@ -279,7 +279,7 @@ impl MemoryBudget {
 
     fn may_grant(&self, by: Use, bytes: usize) -> bool {
         if by == Use::WriteResponses {
-            // Its waiters hold the memory of their requests, so they must not wait for that.
+            // A waiting write still holds its request's memory. Counting that could deadlock.
             let held = self.held(by);
             return held == 0 || held + bytes <= self.limit() / 2;
         }

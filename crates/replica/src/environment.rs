@@ -95,7 +95,8 @@ pub trait CommitEnvironment: Environment {
     /// Schedules a flush of the applied state to the database.
     fn flush_soon(&mut self);
 
-    /// Whether a flush may need free space that only later entries provide, such as a compaction.
+    /// Whether the WAL or the database lacks disk space. The apply must not wait for a flush then,
+    /// since a later entry may be the compaction that frees the space.
     fn is_disk_full(&self) -> bool;
 
     /// Replaces the database by the one that was received for the Raft snapshot at `index`, and has `machine` read it.

@@ -126,9 +126,10 @@ impl Store {
 /// How a write would enlarge the memory, if it were applied now.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Growth {
-    /// To the index, or to the keys of all leases.
+    /// It creates a key, or gives a lease to a key without one.
     pub adds_keys: bool,
     pub adds_versions: bool,
+    /// It attaches a key to a lease that did not have the key.
     pub attaches_keys: bool,
     /// The size of the stored values that it writes again.
     pub copied_bytes: u64,

@@ -2,10 +2,11 @@
 
 use std::io::Read;
 
-use crate::memory_budget::SMALL_BYTES;
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 use retcd_api::error::{Code, RpcError};
+
+use crate::memory_budget::SMALL_BYTES;
 
 pub const FRAME_PREFIX_BYTES: usize = 5;
 /// The most memory that is reserved for a message before it is there.

@@ -10,7 +10,7 @@ use super::streams::{Responding, Stage};
 use crate::grpc::Body;
 use crate::memory_budget::{self, SMALL_BYTES, STALL_TIMEOUT};
 
-/// The error in place of a response. After its code a client does not know whether a write was
+/// The error in place of a response. `Unavailable` tells the client that a write may have been
 /// applied.
 pub(super) fn dropped_response() -> Response {
     let text = "etcdserver: unread responses take too much memory; the response is dropped";

@@ -48,7 +48,8 @@ impl ResponseMemory {
     }
 }
 
-/// Reserved responses take half of the request budget at most.
+/// Reservations take at most half of the request budget. The threshold is higher, so that mainly
+/// responses beyond their estimates reach it.
 #[inline]
 fn is_full(node: &Node) -> bool {
     let memory = node.local.memory();

@@ -196,8 +196,8 @@ pub(super) async fn txn(
     Ok(charge.answer(services, checks.remove(pending.await?)))
 }
 
-/// Reserves the memory of a large transaction before it is decoded: an operation of two bytes takes
-/// hundreds then.
+/// Reserves the memory of a large transaction before it is decoded. An operation of two encoded
+/// bytes takes hundreds of bytes after decoding.
 fn reserve_operations(services: &Services, txn: &[u8]) -> Result<Option<Reservation>, RpcError> {
     if txn.len() <= SMALL_BYTES {
         return Ok(None);
