@@ -19,7 +19,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use retcd_api::raftpb::{Message, MessageType};
+use retcd_api::raftpb::{EntryType, Message, MessageType};
 use tokio::sync::Notify;
 
 use super::stream_writer::Writer;
@@ -31,6 +31,9 @@ const STREAM_MESSAGES_MAX: usize = 4096;
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of queued messages for the pipeline, which is used only until the streams are open.
 const PIPELINE_MESSAGES_MAX: usize = 64;
+
+/// Proposals that wait for the pipeline are merged into messages of up to this size.
+const MERGED_BYTES_MAX: usize = 1 << 20;
 /// Memory of a message besides its payloads.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
@@ -82,7 +85,9 @@ impl Outbox {
             return false;
         }
         let overflowed = overflowed.unwrap_or_else(|| {
-            self.pipeline.lock().push_all(messages.iter_mut(), PIPELINE_MESSAGES_MAX)
+            let mut pipeline = self.pipeline.lock();
+            let messages = messages.iter_mut().map(std::mem::take);
+            messages.map(|message| u64::from(!pipeline.push_for_pipeline(message))).sum()
         });
         if overflowed > 0 {
             self.overflowed.fetch_add(overflowed, Ordering::Relaxed);
@@ -215,13 +220,26 @@ impl Queue {
         !is_full
     }
 
-    /// Returns the number of messages that were dropped because the queue was full.
-    fn push_all<'a>(
-        &mut self,
-        messages: impl Iterator<Item = &'a mut Message>,
-        messages_max: usize,
-    ) -> u64 {
-        messages.map(|message| u64::from(!self.push(std::mem::take(message), messages_max))).sum()
+    /// Like [`push`](Self::push). Raft never repeats a forwarded proposal, so its loss costs a client
+    /// a timeout. Proposals are therefore merged, and only their bytes are limited.
+    fn push_for_pipeline(&mut self, mut message: Message) -> bool {
+        if !is_mergeable(&message) {
+            return self.push(message, PIPELINE_MESSAGES_MAX);
+        }
+        let bytes = cost(&message);
+        let last = self.messages.iter_mut().rfind(|it| it.r#type() == MessageType::MsgProp);
+        // `log_term` is the term in which the sender has accepted the proposals.
+        let Some(last) = last.filter(|last| {
+            is_mergeable(last)
+                && (last.from, last.log_term) == (message.from, message.log_term)
+                && cost(last) + bytes <= MERGED_BYTES_MAX
+                && self.bytes + bytes <= QUEUE_BYTES_MAX
+        }) else {
+            return self.push(message, STREAM_MESSAGES_MAX);
+        };
+        last.entries.append(&mut message.entries);
+        self.bytes += bytes - cost(&message);
+        true
     }
 
     fn pop(&mut self) -> Option<Message> {
@@ -233,6 +251,12 @@ impl Queue {
     fn clear(&mut self) {
         *self = Self::default();
     }
+}
+
+/// Whether the message is a proposal without a membership change.
+fn is_mergeable(message: &Message) -> bool {
+    message.r#type() == MessageType::MsgProp
+        && message.entries.iter().all(|entry| entry.r#type() == EntryType::EntryNormal)
 }
 
 /// The approximate memory of a message.
@@ -340,7 +364,11 @@ impl OpenStream {
         if !self.writer.is_stalled() {
             self.writer.write_batch(&mut messages);
         }
-        let overflowed = self.queue.push_all(messages, STREAM_MESSAGES_MAX);
+        let overflowed = messages
+            .map(|message| {
+                u64::from(!self.queue.push(std::mem::take(message), STREAM_MESSAGES_MAX))
+            })
+            .sum();
         self.continue_later();
         overflowed
     }
@@ -367,6 +395,7 @@ impl OpenStream {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use retcd_api::raftpb::Entry;
     use retcd_net::Stream;
     use tokio::io::AsyncReadExt;
     use tokio::net::UnixStream;
@@ -454,6 +483,23 @@ mod tests {
         assert_eq!(outbox.notify(), Losses { has_loss: true, overflowed: 3 });
         assert_eq!(outbox.notify(), Losses { has_loss: false, overflowed: 0 });
         assert_eq!(std::iter::from_fn(|| outbox.pop_for_pipeline()).count(), PIPELINE_MESSAGES_MAX);
+    }
+
+    #[test]
+    fn a_burst_of_proposals_is_not_lost_before_the_stream_opens() {
+        let outbox = Outbox::new();
+        for index in 0..3000 {
+            send(&outbox, message(MessageType::MsgAppResp));
+            let entries = vec![Entry { index, data: vec![0; 1000].into(), ..Entry::default() }];
+            let log_term = 1 + index / 2500;
+            send(&outbox, Message { entries, log_term, ..message(MessageType::MsgProp) });
+        }
+        let messages: Vec<_> = std::iter::from_fn(|| outbox.pop_for_pipeline()).collect();
+        assert!(messages.iter().all(|message| cost(message) <= MERGED_BYTES_MAX));
+        let sent = messages.iter().flat_map(|it| it.entries.iter().map(|e| (e.index, it.log_term)));
+        assert!(sent.eq((0..3000).map(|index| (index, 1 + index / 2500))));
+        assert_eq!(messages.iter().filter(|message| is_mergeable(message)).count(), 4);
+        assert_eq!(outbox.waiting(), Waiting::default());
     }
 
     #[test]
