@@ -1,5 +1,6 @@
 //! The clients of a round. They repeat no call, so every refusal is counted.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -8,6 +9,7 @@ use parking_lot::Mutex;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::lease_client::LeaseClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use retcd_api::etcdserverpb::request_op::Request;
 use retcd_api::etcdserverpb::watch_client::WatchClient;
 use retcd_api::etcdserverpb::watch_request::RequestUnion;
 use retcd_api::etcdserverpb::{self as pb, WatchResponse};
@@ -29,6 +31,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 const LEASE_TTL_SECS: i64 = 20;
 const PAGE_KEYS: i64 = 500;
+const SMALL_PUTS_PER_ROUND: u64 = 20_000;
+const PUTS_PER_TXN: u64 = 100;
 
 /// Keys under one prefix, with values of one size.
 #[derive(Clone, Copy)]
@@ -91,7 +95,7 @@ impl Clients {
         match round.load {
             Load::LargeValues => writes(LARGE, 4 * scale, 150),
             Load::Objects => writes(OBJECTS, 32 * scale, OBJECTS.count),
-            Load::SmallValues => writes(SMALL, 64 * scale, 20_000),
+            Load::SmallValues => writes(SMALL, 64 * scale, SMALL_PUTS_PER_ROUND),
             Load::StalledWatchers => {
                 // Each stream stalls at another event, so that they cannot share their output.
                 for number in 0..16 * scale {
@@ -123,6 +127,34 @@ impl Clients {
             }
         }
         tasks.join_all().await;
+    }
+
+    /// Writes each key of these rounds once, with few clients. The objects come last, so that no
+    /// large entry stays in the log.
+    pub(super) async fn refill(self: Arc<Self>, rounds: Vec<Round>) {
+        let channel = self.connect(2);
+        let large =
+            |this: Arc<Self>, channel, key| async move { this.put(channel, LARGE, key).await };
+        self.clone().repeat(channel.clone(), 1, LARGE.count, large).await;
+        let small_rounds = rounds.iter().filter(|round| round.load == Load::SmallValues);
+        let starts: BTreeSet<u64> =
+            small_rounds.map(|round| round.number * SMALL_PUTS_PER_ROUND % SMALL.count).collect();
+        for start in starts {
+            let small = move |this: Arc<Self>, channel, number| async move {
+                let keys = (0..PUTS_PER_TXN).map(|key| start + number * PUTS_PER_TXN + key);
+                let puts = keys.map(|key| Request::RequestPut(this.put_request(SMALL, key)));
+                let success = puts.map(|put| pb::RequestOp { request: Some(put) }).collect();
+                let txn = pb::TxnRequest { success, ..Default::default() };
+                KvClient::new(channel).txn(txn).await.map(drop)
+            };
+            self.clone()
+                .repeat(channel.clone(), 4, SMALL_PUTS_PER_ROUND / PUTS_PER_TXN, small)
+                .await;
+        }
+        let object =
+            |this: Arc<Self>, channel, key| async move { this.put(channel, OBJECTS, key).await };
+        self.clone().repeat(channel.clone(), 32, OBJECTS.count, object).await;
+        let _ = timeout(CALL_TIMEOUT, self.compact(&channel)).await;
     }
 
     /// Renews a lease at one member until that fails, and then at the next. Never returns.
@@ -198,10 +230,13 @@ impl Clients {
     }
 
     async fn put(&self, channel: Channel, keys: Keys, number: u64) -> Result<(), Status> {
+        KvClient::new(channel).put(self.put_request(keys, number)).await.map(drop)
+    }
+
+    fn put_request(&self, keys: Keys, number: u64) -> pb::PutRequest {
         let start = usize::try_from(number * 7919).unwrap_or(0) % (3 * LARGE.value_bytes);
         let value = self.filler[start..start + keys.value_bytes].to_vec().into();
-        let put = pb::PutRequest { key: keys.key(number).into(), value, ..Default::default() };
-        KvClient::new(channel).put(put).await.map(drop)
+        pb::PutRequest { key: keys.key(number).into(), value, ..Default::default() }
     }
 
     /// Keeps the history of the last round. Returns its first revision.

@@ -98,8 +98,16 @@ impl Cluster {
             self.limit_disk(target, 1 << 40);
         }
         self.outcome.unsettled += u64::from(!self.settle(settle_timeout));
-        let Outcome { kills, peaks, unsettled, last_exit, .. } = std::mem::take(&mut self.outcome);
-        Outcome { kills, peaks, unsettled, last_exit, ..self.clients.take_outcome() }
+        self.take_outcome()
+    }
+
+    /// Writes the keys of these rounds to an empty cluster. Its outcome is not counted.
+    pub(super) fn refill(&mut self, rounds: &[Round], settle_timeout: Duration) {
+        let load = self.runtime.spawn(self.clients.clone().refill(rounds.to_vec()));
+        self.supervise_until(|| load.is_finished());
+        self.runtime.block_on(load).expect("no client panics");
+        self.settle(settle_timeout);
+        self.take_outcome();
     }
 
     pub(super) fn verify_backup(&mut self, etcdutl: &Path) -> anyhow::Result<()> {
@@ -114,6 +122,11 @@ impl Cluster {
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         ensure!(output.status.success(), "the backup is not restorable: {text}");
         Ok(())
+    }
+
+    fn take_outcome(&mut self) -> Outcome {
+        let Outcome { kills, peaks, unsettled, last_exit, .. } = std::mem::take(&mut self.outcome);
+        Outcome { kills, peaks, unsettled, last_exit, ..self.clients.take_outcome() }
     }
 
     fn process(&self, slot: usize) -> Option<&Process> {

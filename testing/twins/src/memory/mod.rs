@@ -1,7 +1,10 @@
 //! `etcd-twins memory`: the same rounds of load and maintenance on retcd and etcd, in small pods.
 //!
 //! A run fails if a retcd member is killed or does not catch up, a lease expires, or the backup is
-//! not restorable. It also fails if retcd refuses a request in a round that etcd serves completely.
+//! not restorable. It also fails if a request fails at retcd in a round that etcd serves completely.
+//!
+//! A killed etcd member is often killed again at each start. Its cluster is then replaced by a new
+//! one with the same keys, so that the later rounds still compare something.
 
 mod clients;
 mod cluster;
@@ -46,6 +49,9 @@ struct Outcome {
     kills: [u64; 3],
     /// By member: the most anonymous memory, in MiB.
     peaks: [u64; 3],
+    rounds_with_kills: u64,
+    /// Rounds without a kill or an error.
+    served_rounds: u64,
     served: u64,
     /// Requests that have ended with `ResourceExhausted`.
     refused: u64,
@@ -65,6 +71,8 @@ impl Outcome {
             self.kills[slot] += other.kills[slot];
             self.peaks[slot] = self.peaks[slot].max(other.peaks[slot]);
         }
+        self.rounds_with_kills += u64::from(other.kills != [0; 3]);
+        self.served_rounds += u64::from(other.has_served_all());
         self.served += other.served;
         self.refused += other.refused;
         self.failed += other.failed;
@@ -72,14 +80,18 @@ impl Outcome {
         self.unsettled += other.unsettled;
     }
 
+    fn has_served_all(&self) -> bool {
+        self.kills == [0; 3] && self.refused + self.failed == 0
+    }
+
     /// What retcd has done wrong in a round, given etcd's outcome.
     fn findings(&self, etcd: &Outcome) -> impl Iterator<Item = &'static str> {
-        let etcd_serves = etcd.kills == [0; 3] && etcd.refused + etcd.failed == 0;
+        let has_errors = self.refused + self.failed > 0;
         let checks = [
             (self.kills != [0; 3], "a member was killed"),
             (self.expired_leases > 0, "a lease has expired"),
             (self.unsettled > 0, "a member has not caught up"),
-            (self.refused > 0 && etcd_serves, "requests that etcd serves were refused"),
+            (has_errors && etcd.has_served_all(), "requests that etcd serves have failed"),
         ];
         checks.into_iter().filter_map(|(has_failed, text)| has_failed.then_some(text))
     }
@@ -107,11 +119,18 @@ impl Twin {
     fn start(programs: PathBuf, limits: [u64; 3], is_retcd: bool) -> Self {
         let ((rounds, next_rounds), (report, outcomes)) = (channel(), channel());
         let thread = std::thread::spawn(move || {
-            // An etcd member that is killed at each start never catches up.
             let settle_timeout = Duration::from_secs(if is_retcd { 120 } else { 10 });
-            let mut cluster = Cluster::start(&programs.join("etcd"), limits)?;
+            let start = || Cluster::start(&programs.join("etcd"), limits);
+            let (mut cluster, mut past) = (start()?, Vec::new());
             for round in next_rounds {
-                report.send(cluster.run(round, settle_timeout))?;
+                let outcome = cluster.run(round, settle_timeout);
+                past.push(round);
+                if !is_retcd && outcome.unsettled > 0 {
+                    drop(cluster);
+                    cluster = start()?;
+                    cluster.refill(&past, settle_timeout);
+                }
+                report.send(outcome)?;
             }
             if is_retcd { cluster.verify_backup(&programs.join("etcdutl")) } else { Ok(()) }
         });
@@ -148,7 +167,12 @@ pub(crate) fn run(options: &Options, own_dir: &Path) -> anyhow::Result<ExitCode>
     }
     findings
         .extend([etcd, retcd].into_iter().filter_map(|twin| Some(twin.end().err()?.to_string())));
-    println!("\netcd:  {}\nretcd: {}\nfindings: {}", totals[0], totals[1], findings.len());
+    println!();
+    for (name, total) in ["etcd: ", "retcd:"].into_iter().zip(&totals) {
+        let Outcome { rounds_with_kills, served_rounds, .. } = total;
+        println!("{name} {served_rounds} rounds served, {rounds_with_kills} with kills; {total}");
+    }
+    println!("findings: {}", findings.len());
     for finding in &findings {
         println!("  {finding}");
     }
