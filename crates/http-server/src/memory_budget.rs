@@ -246,7 +246,7 @@ impl MemoryBudget {
     }
 
     /// Whether work waits for the memory of responses that clients have not read.
-    pub(crate) fn needs_unread_memory(&self) -> bool {
+    pub fn needs_unread_memory(&self) -> bool {
         let is_waiting =
             |by| self.queue.lock().waiters.range((by, 0)..=(by, u64::MAX)).next().is_some();
         let unread = self.held(Use::Answers) + self.held(Use::WriteResponses);

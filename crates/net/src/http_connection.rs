@@ -179,39 +179,53 @@ async fn read_to_end(driver: &mut Driver, body: &mut Incoming) -> Result<Bytes, 
 /// A socket on which writes without progress time out, so that messages to a peer that has vanished do not wait for the
 /// minutes that TCP's own timeout takes.
 #[derive(Debug)]
-pub struct WriteGuard<S> {
+pub struct WriteGuard<S, F = fn() -> bool> {
     socket: S,
     limit: Duration,
+    gives_up: F,
     /// Runs while the socket accepts no data.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> WriteGuard<S> {
     pub fn new(socket: S, limit: Duration) -> Self {
-        Self { socket, limit, stalled: None }
+        Self::conditional(socket, limit, || true)
+    }
+}
+
+impl<S, F: Fn() -> bool> WriteGuard<S, F> {
+    /// A stalled write fails only if `gives_up` returns true. It is called after every `limit`.
+    pub fn conditional(socket: S, limit: Duration, gives_up: F) -> Self {
+        Self { socket, limit, gives_up, stalled: None }
     }
 
     pub fn into_inner(self) -> S {
         self.socket
     }
 
-    fn watch(
+    fn watch<T>(
         &mut self,
         context: &mut Context<'_>,
-        written: Poll<io::Result<usize>>,
-    ) -> Poll<io::Result<usize>> {
+        written: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.stalled = None;
             return written;
         }
-        let limit = self.limit;
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
-        ready!(stalled.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the peer takes no data")))
+        loop {
+            let limit = self.limit;
+            let stalled = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
+            ready!(stalled.as_mut().poll(context));
+            if (self.gives_up)() {
+                let error = io::Error::new(io::ErrorKind::TimedOut, "the peer takes no data");
+                return Poll::Ready(Err(error));
+            }
+            self.stalled = None;
+        }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for WriteGuard<S> {
+impl<S: AsyncRead + Unpin, F: Unpin> AsyncRead for WriteGuard<S, F> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -221,7 +235,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteGuard<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for WriteGuard<S> {
+impl<S: AsyncWrite + Unpin, F: Fn() -> bool + Unpin> AsyncWrite for WriteGuard<S, F> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -245,7 +259,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteGuard<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
+        let flushed = Pin::new(&mut self.socket).poll_flush(context);
+        self.watch(context, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use retcd_api::http2::frame::PREFACE as HTTP2_PREFACE;
 use retcd_http_server::http1;
 use retcd_http_server::http2;
-use retcd_http_server::stall_guard::StallGuard;
+use retcd_http_server::memory_budget::STALL_TIMEOUT;
+use retcd_net::http_connection::WriteGuard;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +65,8 @@ async fn serve_http1<IO, B: Backend>(
 {
     let upgrade = Mutex::new(None);
     let service = |request| backend.http(request, &client, &settings, &upgrade);
-    let io = StallGuard::new(io, backend.memory().clone());
+    let memory = backend.memory().clone();
+    let io = WriteGuard::conditional(io, STALL_TIMEOUT, move || memory.needs_unread_memory());
     let upgraded = http1::serve(io, head, service, &stop).await;
     let (Some((io, head)), Some(upgrade)) = (upgraded, upgrade.into_inner()) else { return };
     let io = Rewound { head, io };
