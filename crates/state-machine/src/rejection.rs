@@ -128,7 +128,8 @@ impl From<&Rejection> for RpcError {
             Rejection::AnswerTooLarge { limit } => RpcError::other(
                 Code::ResourceExhausted,
                 format!(
-                    "etcdserver: the write is done, but its answer is larger than {limit} bytes"
+                    "etcdserver: the write is done, but its answer is larger than {limit} bytes, \
+                     the most that this member has memory for"
                 ),
             ),
             Rejection::LeaseTtlTooLarge(_) => RpcError::LeaseTtlTooLarge,
