@@ -266,8 +266,7 @@ pub fn check_data_dir(layout: &Layout, keys: &Keys) -> Result<Vec<Member>, Error
         let snapshot = snapshots(layout, keys).load_newest(&valid)?.unwrap_or_default();
         let start = snapshot.metadata.clone().unwrap_or_default();
         let from = walpb::Snapshot { index: start.index, term: start.term, conf_state: None };
-        let log = wal::read(&RealFs, &layout.wal_dir(), &from, keys)?;
-        Ok((database, index, snapshot, log.entries))
+        Ok((database, index, snapshot, read_entries(layout, keys, &from)?))
     };
     let found = is_bbolt(&layout.backend_path())?.then(read);
     let Some(Ok((database, index, snapshot, entries))) = found else { return Ok(Vec::new()) };
@@ -276,6 +275,27 @@ pub fn check_data_dir(layout: &Layout, keys: &Keys) -> Result<Vec<Member>, Error
         Some(loss) => Err(loss),
         None => history.old_members(&database),
     }
+}
+
+/// The entries after a snapshot, with the data that a [conversion needs](needs_data).
+///
+/// # Errors
+/// Damage; I/O.
+pub fn read_entries(
+    layout: &Layout,
+    keys: &Keys,
+    snapshot: &walpb::Snapshot,
+) -> Result<Vec<Entry>, Error> {
+    let options = wal::Options { keys: keys.clone(), needs_data, ..wal::Options::default() };
+    Ok(wal::read_with(&RealFs, &layout.wal_dir(), snapshot, &options)?.entries)
+}
+
+/// Whether a [`SnapshotAndLog`] may need the data of this entry. It never needs writes of keys,
+/// which together may exceed the memory.
+pub fn needs_data(entry: &Entry) -> bool {
+    entry.r#type() != EntryType::EntryNormal
+        || !decode_request(&entry.data)
+            .is_ok_and(|request| request.is_some_and(|it| it.put.is_some() || it.txn.is_some()))
 }
 
 /// Before 3.5, each member hashes a new password when it applies the entry.

@@ -51,7 +51,9 @@ pub use check::Found;
 pub use dry_run::{DryRun, RecordTotals};
 pub use error::Error;
 pub use export::{Exported, Target, export};
-pub use from_etcd::{SnapshotAndLog, check_data_dir, check_snapshot, convert};
+pub use from_etcd::{
+    SnapshotAndLog, check_data_dir, check_snapshot, convert, needs_data, read_entries,
+};
 pub use hash::hash_pinned;
 pub use in_place::{export_in_place, finish_export, is_interrupted as has_interrupted_export};
 pub use learner_limit::{LEARNER_LIMIT_GUESSES, LearnerLimit};

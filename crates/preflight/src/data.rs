@@ -412,6 +412,7 @@ impl Log {
         let options = wal::Options {
             keys: keys.clone(),
             applied_index: applied,
+            needs_data: retcd_conversion::needs_data,
             prepares_in_background: false,
             ..wal::Options::default()
         };

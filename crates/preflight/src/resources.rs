@@ -10,7 +10,7 @@ use retcd_config::{Config, MemoryUse};
 use retcd_go_format::size::format as size;
 use retcd_storage::data_dir::{Layout, check_removable, is_lmdb};
 use retcd_storage::fs::{Fs, RealFs};
-use retcd_storage::wal::SEGMENT_BYTES;
+use retcd_storage::wal::{APPLIED_BYTES_MAX, SEGMENT_BYTES};
 
 use crate::data::Migration;
 use crate::{
@@ -63,7 +63,7 @@ pub(crate) fn check(
         + records.bytes.min(BATCH_MEMORY_BYTES)
         + records.count * RECORD_MEMORY_BYTES
         + 2 * records.key_bytes
-        + migration.log_bytes;
+        + migration.log_bytes.min(APPLIED_BYTES_MAX as u64);
     let memory_bytes = start_bytes + records.bytes.min(cache_bytes);
     let shortage = format!(
         "the member needs up to {} of memory, but this host or container has {}",

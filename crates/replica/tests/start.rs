@@ -8,7 +8,6 @@ use std::sync::Arc;
 use retcd_api::raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use retcd_replica::start::{Error, initial_state, open_log, wal_record};
 use retcd_simulated_disk::SimFs;
-use retcd_storage::encryption::Keys;
 use retcd_storage::fs::Fs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
@@ -26,8 +25,7 @@ fn a_log_cut_behind_an_unconfirmed_snapshot_opens_if_the_database_has_reached_it
     let options = wal::Options {
         segment_bytes: SEGMENT_BYTES,
         prepares_in_background: false,
-        applied_index: 0,
-        keys: Keys::default(),
+        ..wal::Options::default()
     };
 
     let mut log = Wal::create(Arc::clone(&fs), Path::new(DIR), b"ids", options.clone()).unwrap();

@@ -17,7 +17,7 @@ use retcd_replica::start::{Databases, open_database};
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
-use retcd_storage::data_dir::{Layout, is_lmdb};
+use retcd_storage::data_dir::{Layout, is_bbolt, is_lmdb};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs, start_writeback};
 
@@ -49,7 +49,13 @@ pub fn recover(
     snapshot: &walpb::Snapshot,
     initial: &InitialState,
 ) -> Result<LmdbBackend, Failure> {
-    retcd_conversion::adopt(layout, &options, snapshot, &initial.entries)?;
+    // Of a long log, `initial` lacks the oldest entries, whose member changes a conversion needs.
+    if initial.snapshot_index == snapshot.index {
+        retcd_conversion::adopt(layout, &options, snapshot, &initial.entries)?;
+    } else if is_bbolt(&layout.backend_path()).map_err(retcd_conversion::Error::from)? {
+        let entries = retcd_conversion::read_entries(layout, &options.keys, snapshot)?;
+        retcd_conversion::adopt(layout, &options, snapshot, &entries)?;
+    }
     Ok(open_database(&Received::new(layout, options), snapshot)?)
 }
 

@@ -111,6 +111,7 @@ fn options(applied_index: u64, keys: &Keys) -> wal::Options {
         prepares_in_background: false,
         applied_index,
         keys: keys.clone(),
+        ..wal::Options::default()
     }
 }
 

@@ -38,7 +38,12 @@ pub(super) fn restart(
         check_history(layout, context.keys)?;
     }
     // `--force-new-cluster` needs all entries to find the members that it must remove.
-    let forgotten = if config.force_new_cluster { 0 } else { applied };
+    let forgotten = match applied {
+        _ if config.force_new_cluster => 0,
+        // The conversion of an etcd database keeps its applied index, and reports its errors.
+        0 => retcd_conversion::applied_index_of(&layout.backend_path(), context.keys).unwrap_or(0),
+        applied => applied,
+    };
     let options = wal::Options { applied_index: forgotten, ..context.log_options() };
     let (from, mut wal, replayed) = start::open_log(fs, dir, snapshots, applied, options)?;
     let ids = ids_of(&replayed, dir)?;

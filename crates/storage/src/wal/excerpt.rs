@@ -243,8 +243,7 @@ mod tests {
             let options = Options {
                 segment_bytes: 4096,
                 prepares_in_background: false,
-                applied_index: 0,
-                keys: Keys::default(),
+                ..Options::default()
             };
             Log { wal: Wal::create(Arc::new(RealFs), dir.path(), &[], options).unwrap(), dir }
         }

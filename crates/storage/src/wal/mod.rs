@@ -53,7 +53,9 @@ pub use encrypted::{FormerKeys, check_encrypted_after, check_keys, purge_former_
 pub use error::{Error, Operation};
 pub use excerpt::{Excerpt, ExcerptReader};
 pub use preparation::Shortage;
-pub use reader::{Item, Reader, Replayed, Tail, read, valid_snapshots};
+pub use reader::{
+    APPLIED_BYTES_MAX, Item, Reader, Replayed, Tail, read, read_with, valid_snapshots,
+};
 pub use record::{EntryRef, RecordType};
 pub use salvage::{Fragment, Salvaged, salvage};
 pub use segment::{

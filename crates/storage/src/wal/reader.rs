@@ -22,6 +22,7 @@ use super::record::{
 };
 use super::segment::{self, SegmentName};
 use super::separator::Remainder;
+use super::writer::Options;
 use crate::encryption::{KeyId, Keys, OpenError};
 use crate::fs::{Access, File, Fs};
 
@@ -33,7 +34,7 @@ const WINDOW_BYTES: usize = 256 << 10;
 const HEADER_RECORDS: u64 = 2;
 
 /// Replay keeps at most this many bytes of applied entries' data, for lagging members.
-const APPLIED_BYTES_MAX: usize = 16 << 20;
+pub const APPLIED_BYTES_MAX: usize = 16 << 20;
 
 /// Content of a log after a snapshot.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,7 +46,7 @@ pub struct Replayed {
     /// Consecutive entries from the snapshot's index + 1. Those above `hard_state.commit` may still be overwritten.
     pub entries: Vec<Entry>,
     /// This many leading entries are applied, and their data was dropped: see
-    /// [`Options::applied_index`](super::Options::applied_index).
+    /// [`Options::applied_index`].
     pub forgotten: usize,
     /// The size of the data of all entries that were read.
     pub data_bytes: u64,
@@ -71,8 +72,21 @@ pub fn read(
     from: &walpb::Snapshot,
     keys: &Keys,
 ) -> Result<Replayed, Error> {
+    read_with(fs, dir, from, &Options { keys: keys.clone(), ..Options::default() })
+}
+
+/// As [`read`], with only the data that `options` ask for.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_with(
+    fs: &dyn Fs,
+    dir: &Path,
+    from: &walpb::Snapshot,
+    options: &Options,
+) -> Result<Replayed, Error> {
     let names = segment::from_index(fs, dir, from.index)?;
-    Ok(replay(&mut Reader::of(fs, dir, &names)?, from, 0, keys)?.replayed)
+    Ok(replay(&mut Reader::of(fs, dir, &names)?, from, options)?.replayed)
 }
 
 /// The snapshot records whose index is committed, oldest first: a `.snap` file counts only when it is among them.
@@ -547,16 +561,15 @@ pub(super) struct Replay {
     pub(super) zeros_from: u64,
 }
 
-/// Replays a log from the snapshot on. Of the entries up to `applied` only the newest data is kept.
+/// Replays a log from the snapshot on.
 pub(super) fn replay(
     reader: &mut Reader,
     from: &walpb::Snapshot,
-    applied: u64,
-    keys: &Keys,
+    options: &Options,
 ) -> Result<Replay, Error> {
-    let mut fold = Fold { applied, ..Fold::new(from) };
+    let mut fold = Fold::new(from, options);
     while let Some(item) = reader.next_item()? {
-        fold.add(&item, keys)?;
+        fold.add(&item)?;
     }
     let zeros_from = reader.check_remainder()?;
     if !fold.found_snapshot {
@@ -575,13 +588,13 @@ pub(super) fn replay(
 
 struct Fold<'a> {
     from: &'a walpb::Snapshot,
+    options: &'a Options,
     found_snapshot: bool,
     /// The term of the entry at the snapshot's index, while the log has it.
     term_at_snapshot: Option<u64>,
     hard_state: HardState,
     entries: Vec<Entry>,
     last_index: u64,
-    applied: u64,
     /// The number of leading entries whose data was dropped.
     forgotten: usize,
     /// The data size of the remaining entries.
@@ -590,31 +603,31 @@ struct Fold<'a> {
 }
 
 impl<'a> Fold<'a> {
-    fn new(from: &'a walpb::Snapshot) -> Self {
+    fn new(from: &'a walpb::Snapshot, options: &'a Options) -> Self {
         Fold {
             from,
+            options,
             found_snapshot: false,
             term_at_snapshot: None,
             hard_state: HardState::default(),
             entries: Vec::new(),
             last_index: 0,
-            applied: 0,
             forgotten: 0,
             data_bytes: 0,
             read_bytes: 0,
         }
     }
 
-    fn add(&mut self, item: &Item, keys: &Keys) -> Result<(), Error> {
+    fn add(&mut self, item: &Item) -> Result<(), Error> {
         match item.kind {
             RecordType::Crc | RecordType::Metadata => Ok(()),
-            RecordType::Entry => self.add_entry(item, item.entry(keys)?),
+            RecordType::Entry => self.add_entry(item, item.entry(&self.options.keys)?),
             RecordType::State => self.add_state(item),
             RecordType::Snapshot => self.add_snapshot(item),
         }
     }
 
-    fn add_entry(&mut self, item: &Item, entry: Entry) -> Result<(), Error> {
+    fn add_entry(&mut self, item: &Item, mut entry: Entry) -> Result<(), Error> {
         self.last_index = entry.index;
         if entry.index <= self.from.index {
             // It replaces all later entries.
@@ -636,8 +649,11 @@ impl<'a> Fold<'a> {
                 entry.index, entry.term
             )));
         }
-        self.data_bytes += entry.data.len();
         self.read_bytes += entry.data.len() as u64;
+        if !(self.options.needs_data)(&entry) {
+            entry.data = Bytes::new();
+        }
+        self.data_bytes += entry.data.len();
         self.entries.push(entry);
         self.forget();
         Ok(())
@@ -653,7 +669,7 @@ impl<'a> Fold<'a> {
     fn forget(&mut self) {
         while self.data_bytes > APPLIED_BYTES_MAX
             && let Some(entry) = self.entries.get_mut(self.forgotten)
-            && entry.index <= self.applied
+            && entry.index <= self.options.applied_index
         {
             self.data_bytes -= std::mem::take(&mut entry.data).len();
             self.forgotten += 1;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use retcd_api::raftpb::HardState;
+use retcd_api::raftpb::{Entry, HardState};
 use retcd_api::walpb;
 use retcd_mutants::{Mutant, is_on};
 
@@ -39,6 +39,8 @@ pub struct Options {
     /// The state machine's durable applied index, 0 if unknown. Opening the log drops the data of all but the newest entries up to this
     /// index, so that a long log of large entries fits into memory.
     pub applied_index: u64,
+    /// For a log that is only inspected: entries for which this is false are read without their data.
+    pub needs_data: fn(&Entry) -> bool,
     /// When the current key changes, a new segment starts.
     pub keys: Keys,
 }
@@ -49,6 +51,7 @@ impl Default for Options {
             segment_bytes: SEGMENT_BYTES,
             prepares_in_background: true,
             applied_index: 0,
+            needs_data: |_| true,
             keys: Keys::default(),
         }
     }
@@ -194,7 +197,7 @@ impl Wal {
             })
             .collect::<Result<Vec<_>, Error>>()?;
         let mut reader = Reader::new(dir, segments);
-        let found = replay(&mut reader, from, options.applied_index, &options.keys)?;
+        let found = replay(&mut reader, from, &options)?;
         let key = reader.segment_key();
         let sealer = Sealer::new(&options.keys, key.unwrap_or_default());
         let sealer =

@@ -7,7 +7,6 @@ use proptest::prelude::*;
 use retcd_api::raftpb::EntryType;
 use retcd_api::walpb;
 use retcd_simulated_disk::{DirectWrites, SimFs};
-use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Access, Fs, RealFs};
 use retcd_storage::wal::{EntryRef, Options, Wal};
 
@@ -36,12 +35,8 @@ struct Log {
 
 impl Log {
     fn new(fs: Arc<dyn Fs>, dir: &Path, segment_bytes: u64) -> Self {
-        let options = Options {
-            segment_bytes,
-            prepares_in_background: false,
-            applied_index: 0,
-            keys: Keys::default(),
-        };
+        let options =
+            Options { segment_bytes, prepares_in_background: false, ..Options::default() };
         let wal = Wal::create(Arc::clone(&fs), dir, b"metadata", options.clone()).unwrap();
         Log { fs, dir: dir.to_path_buf(), options, wal: Some(wal), last: 0 }
     }

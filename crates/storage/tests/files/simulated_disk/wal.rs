@@ -733,12 +733,7 @@ fn log_of_three() -> (SimFs, PathBuf, usize, usize) {
 }
 
 fn options(segment_bytes: u64) -> Options {
-    Options {
-        segment_bytes,
-        prepares_in_background: false,
-        applied_index: 0,
-        keys: Keys::default(),
-    }
+    Options { segment_bytes, prepares_in_background: false, ..Options::default() }
 }
 
 fn create(fs: &SimFs, segment_bytes: u64) -> Wal {

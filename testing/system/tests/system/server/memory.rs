@@ -10,7 +10,9 @@ use retcd_api::etcdserverpb::watch_client::WatchClient;
 use retcd_api::etcdserverpb::watch_request::RequestUnion::CreateRequest;
 use retcd_api::etcdserverpb::{self as pb};
 use retcd_testkit::fixture::{assert_status, etcdctl_of};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, Process, http};
+use retcd_testkit::{
+    CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, Process, http, real_etcd, server_binary,
+};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -54,8 +56,12 @@ async fn fill(client: &mut KvClient<Channel>, lease: i64) -> (u64, Status) {
 }
 
 fn anonymous_bytes(process: &Process) -> u64 {
+    status_bytes(process, "RssAnon:")
+}
+
+fn status_bytes(process: &Process, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
+    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"));
     kib.unwrap().trim().parse::<u64>().unwrap() << 10
 }
 
@@ -262,4 +268,25 @@ async fn a_json_request_with_too_many_values_is_refused() {
     let body = format!(r#"{{"compare":[{}{{}}]}}"#, "{},".repeat(100_000));
     let refusal = http::post(&cluster.endpoint(0), "/v3/kv/txn", &body).json();
     assert!(refusal["message"].as_str().unwrap().contains("JSON values"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_conversion_does_not_hold_the_log_of_etcd() {
+    const PUTS: u64 = 200;
+    let Some(etcd) = real_etcd() else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd.join("etcd"))])).await;
+    let mut client = KvClient::new(cluster.channel(0));
+    for number in 0..PUTS {
+        client.put(put(number, 1_000_000)).await.unwrap();
+    }
+    let members = cluster.members(0).await.unwrap();
+    cluster.kill(0);
+
+    cluster.start_again_with(0, MemberPlan::of(&server_binary()).with_args(&[SMALL_LIMIT]));
+    cluster.leader().await;
+    let peak = status_bytes(cluster.process(0), "VmHWM:");
+    assert!(peak < PUTS * 1_000_000, "{peak} bytes");
+    let deleted = KvClient::new(cluster.channel(0)).delete_range(delete(0..PUTS)).await.unwrap();
+    assert_eq!(deleted.into_inner().deleted.cast_unsigned(), PUTS);
+    assert_eq!(cluster.members(0).await.unwrap(), members);
 }
