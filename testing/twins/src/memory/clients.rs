@@ -31,7 +31,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 const LEASE_TTL_SECS: i64 = 20;
 const PAGE_KEYS: i64 = 500;
-const SMALL_PUTS_PER_ROUND: u64 = 20_000;
+/// The small keys are written in this many parts, one per round.
+const SMALL_PARTS: u64 = 5;
 const PUTS_PER_TXN: u64 = 100;
 
 /// Keys under one prefix, with values of one size.
@@ -44,10 +45,10 @@ struct Keys {
 
 const LARGE: Keys = Keys { prefix: "large", count: 50, value_bytes: 1_000_000 };
 const OBJECTS: Keys = Keys { prefix: "objects", count: 8_000, value_bytes: 4_000 };
-const SMALL: Keys = Keys { prefix: "small", count: 100_000, value_bytes: 100 };
 
 pub(super) struct Clients {
     endpoints: Vec<Endpoint>,
+    small: Keys,
     /// The source of values. Half of its bits are random, so that it compresses as objects do.
     filler: Vec<u8>,
     outcome: Mutex<Outcome>,
@@ -56,7 +57,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(hosts: &Hosts) -> anyhow::Result<Self> {
+    pub(super) fn new(hosts: &Hosts, small_keys: u64) -> anyhow::Result<Self> {
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(hosts.ca.pem("ca.crt")))
             .identity(Identity::from_pem(hosts.ca.pem("root.crt"), hosts.ca.pem("root.key")));
@@ -70,7 +71,14 @@ impl Clients {
         }
         let mut rng = Rng::from_seed(0);
         let filler = (0..4 * LARGE.value_bytes).map(|_| rng.below(16).to_le_bytes()[0]).collect();
-        Ok(Clients { endpoints, filler, outcome: Mutex::default(), revision: AtomicI64::new(1) })
+        let small = Keys { prefix: "small", count: small_keys, value_bytes: 100 };
+        Ok(Clients {
+            endpoints,
+            small,
+            filler,
+            outcome: Mutex::default(),
+            revision: AtomicI64::new(1),
+        })
     }
 
     pub(super) fn take_outcome(&self) -> Outcome {
@@ -95,7 +103,7 @@ impl Clients {
         match round.load {
             Load::LargeValues => writes(LARGE, 4 * scale, 150),
             Load::Objects => writes(OBJECTS, 32 * scale, OBJECTS.count),
-            Load::SmallValues => writes(SMALL, 64 * scale, SMALL_PUTS_PER_ROUND),
+            Load::SmallValues => writes(self.small, 64 * scale, self.small.count / SMALL_PARTS),
             Load::StalledWatchers => {
                 // Each stream stalls at another event, so that they cannot share their output.
                 for number in 0..16 * scale {
@@ -137,19 +145,18 @@ impl Clients {
             |this: Arc<Self>, channel, key| async move { this.put(channel, LARGE, key).await };
         self.clone().repeat(channel.clone(), 1, LARGE.count, large).await;
         let small_rounds = rounds.iter().filter(|round| round.load == Load::SmallValues);
+        let part_keys = self.small.count / SMALL_PARTS;
         let starts: BTreeSet<u64> =
-            small_rounds.map(|round| round.number * SMALL_PUTS_PER_ROUND % SMALL.count).collect();
+            small_rounds.map(|round| round.number % SMALL_PARTS * part_keys).collect();
         for start in starts {
             let small = move |this: Arc<Self>, channel, number| async move {
                 let keys = (0..PUTS_PER_TXN).map(|key| start + number * PUTS_PER_TXN + key);
-                let puts = keys.map(|key| Request::RequestPut(this.put_request(SMALL, key)));
+                let puts = keys.map(|key| Request::RequestPut(this.put_request(this.small, key)));
                 let success = puts.map(|put| pb::RequestOp { request: Some(put) }).collect();
                 let txn = pb::TxnRequest { success, ..Default::default() };
                 KvClient::new(channel).txn(txn).await.map(drop)
             };
-            self.clone()
-                .repeat(channel.clone(), 4, SMALL_PUTS_PER_ROUND / PUTS_PER_TXN, small)
-                .await;
+            self.clone().repeat(channel.clone(), 4, part_keys / PUTS_PER_TXN, small).await;
         }
         let object =
             |this: Arc<Self>, channel, key| async move { this.put(channel, OBJECTS, key).await };

@@ -47,12 +47,12 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// `limits` are in MiB.
-    pub(super) fn start(binary: &Path, limits: [u64; 3]) -> anyhow::Result<Self> {
+    pub(super) fn start(binary: &Path, limits: [u64; 3], small_keys: u64) -> anyhow::Result<Self> {
         ensure!(binary.is_file(), "{} does not exist", binary.display());
         let mut hosts = Hosts::new(false);
         hosts.memory_limits = Some(limits.map(|limit| limit << 20));
         let runtime = Runtime::new()?;
-        let clients = Arc::new(runtime.block_on(async { Clients::new(&hosts) })?);
+        let clients = Arc::new(runtime.block_on(async { Clients::new(&hosts, small_keys) })?);
         let mut cluster = Cluster {
             runtime,
             clients: clients.clone(),

@@ -34,6 +34,9 @@ pub(crate) struct Options {
     /// The memory limits of the three members, in MiB
     #[arg(long, value_delimiter = ',', default_value = "128,256,1024")]
     limits: Vec<u64>,
+    /// The number of keys with small values. 240,000 nearly fill the index at 128 MiB
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(500..))]
+    small_keys: u64,
     /// Directory with retcd's `etcd` and `etcdutl` [default: that of this program]
     #[arg(long)]
     members: Option<PathBuf>,
@@ -116,11 +119,11 @@ struct Twin {
 }
 
 impl Twin {
-    fn start(programs: PathBuf, limits: [u64; 3], is_retcd: bool) -> Self {
+    fn start(programs: PathBuf, limits: [u64; 3], small_keys: u64, is_retcd: bool) -> Self {
         let ((rounds, next_rounds), (report, outcomes)) = (channel(), channel());
         let thread = std::thread::spawn(move || {
             let settle_timeout = Duration::from_secs(if is_retcd { 120 } else { 10 });
-            let start = || Cluster::start(&programs.join("etcd"), limits);
+            let start = || Cluster::start(&programs.join("etcd"), limits, small_keys);
             let (mut cluster, mut past) = (start()?, Vec::new());
             for round in next_rounds {
                 let outcome = cluster.run(round, settle_timeout);
@@ -150,7 +153,7 @@ pub(crate) fn run(options: &Options, own_dir: &Path) -> anyhow::Result<ExitCode>
     let seed = options.seed.unwrap_or_else(|| Rng::random().below(1_000_000));
     println!("seed {seed}, limits {limits:?} MiB");
     let [etcd, retcd] = [(&*options.etcd, false), (members, true)]
-        .map(|(dir, is_retcd)| Twin::start(dir.to_owned(), limits, is_retcd));
+        .map(|(dir, is_retcd)| Twin::start(dir.to_owned(), limits, options.small_keys, is_retcd));
     let (mut totals, mut findings) = (<[Outcome; 2]>::default(), Vec::new());
     let end = Instant::now() + Duration::from_secs(60 * options.minutes);
     for round in Round::all(seed).take_while(|_| Instant::now() < end) {
