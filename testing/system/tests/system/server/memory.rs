@@ -1,6 +1,7 @@
 //! Members with a small memory limit: they refuse or delay work, and stay within the limit.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use prost::Message;
 use retcd_api::etcdserverpb::kv_client::KvClient;
@@ -10,6 +11,7 @@ use retcd_api::etcdserverpb::watch_client::WatchClient;
 use retcd_api::etcdserverpb::watch_request::RequestUnion::CreateRequest;
 use retcd_api::etcdserverpb::{self as pb};
 use retcd_testkit::fixture::{assert_status, etcdctl_of};
+use retcd_testkit::wait::Deadline;
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, Process, http, real_etcd, server_binary,
 };
@@ -56,12 +58,8 @@ async fn fill(client: &mut KvClient<Channel>, lease: i64) -> (u64, Status) {
 }
 
 fn anonymous_bytes(process: &Process) -> u64 {
-    status_bytes(process, "RssAnon:")
-}
-
-fn status_bytes(process: &Process, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
-    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"));
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
     kib.unwrap().trim().parse::<u64>().unwrap() << 10
 }
 
@@ -283,9 +281,15 @@ async fn a_conversion_does_not_hold_the_log_of_etcd() {
     cluster.kill(0);
 
     cluster.start_again_with(0, MemberPlan::of(&server_binary()).with_args(&[SMALL_LIMIT]));
+    let (mut peak, deadline) = (0, Deadline::after(CLUSTER_TIMEOUT));
+    while !String::from_utf8_lossy(&cluster.process(0).stderr()).contains("restarting local member")
+    {
+        deadline.check(&cluster.last_lines());
+        peak = anonymous_bytes(cluster.process(0)).max(peak);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
     cluster.leader().await;
-    let peak = status_bytes(cluster.process(0), "VmHWM:");
-    assert!(peak < PUTS * 1_000_000, "{peak} bytes");
+    assert!((1..PUTS * 1_000_000 / 2).contains(&peak), "{peak} bytes");
     let deleted = KvClient::new(cluster.channel(0)).delete_range(delete(0..PUTS)).await.unwrap();
     assert_eq!(deleted.into_inner().deleted.cast_unsigned(), PUTS);
     assert_eq!(cluster.members(0).await.unwrap(), members);
