@@ -38,7 +38,9 @@ pub(crate) fn start(config: &Config) {
         }
         if sets_purging {
             let delay_ms = if is_tight { 10 } else { 1000 };
-            allocator::set_purge_delay(if lacks(DELAYED_BYTES) { 0 } else { delay_ms });
+            let saves_memory = lacks(DELAYED_BYTES);
+            allocator::set_purge_delay(if saves_memory { 0 } else { delay_ms });
+            allocator::set_saves_memory(saves_memory);
         }
     };
     tune();
