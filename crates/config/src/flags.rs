@@ -199,7 +199,7 @@ pub static FLAGS: &[Flag] = &[
     flag("memory-limit-bytes", "0", Uint, Own, "memory-limit-bytes", "memory that the member may use, at least 64 MiB; 0 = the limit of its container, or the host's RAM"),
     flag("experimental-value-cache-bytes", "0", Uint, Own, "experimental-value-cache-bytes", "size of the cache of current values, which prefers recently read ones; 0 = up to 128 MiB, as the memory limit allows, 1 = as small as possible"),
     flag("experimental-request-memory-bytes", "0", Uint, Own, "experimental-request-memory-bytes", "memory budget for requests: responses, queued and unwritten changes, watch events; 0 = a share of the memory limit"),
-    flag("experimental-client-threads", "0", Uint, Own, "experimental-client-threads", "threads that serve clients; 0 = one per core, minus one with four or more cores, at most 16"),
+    flag("experimental-client-threads", "0", Uint, Own, "experimental-client-threads", "threads that serve clients; 0 = one per core, minus one with four or more cores, at most 16, and at most one per 64 MiB of the memory limit"),
 ];
 
 const fn flag(

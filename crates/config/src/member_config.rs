@@ -328,7 +328,7 @@ impl Config {
     pub fn client_threads(&self) -> usize {
         match usize::try_from(self.client_threads).unwrap_or(usize::MAX) {
             0 if self.is_arbiter => 1,
-            0 => host::client_threads(),
+            0 => host::client_threads().min(self.memory().client_threads_max()),
             threads => threads,
         }
     }

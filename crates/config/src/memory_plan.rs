@@ -11,7 +11,8 @@
 //! transactions are fractions of the request budget.
 //!
 //! Connections, watchers and the allocator's unused blocks have no share. They show in the resident
-//! size, and if that nears the limit, first the value cache shrinks and then the request budget.
+//! size, and if that nears the limit, first the value cache shrinks, then the request budget, and
+//! then replication slows down.
 
 const MIB: u64 = 1 << 20;
 /// The lowest limit that the flag can set.
@@ -23,6 +24,9 @@ const WORKING_BYTES: u64 = 64 * MIB;
 /// Large values are copied on their way through sockets, the WAL and the database. The cache leaves
 /// this much for those copies, since it shrinks too slowly for a burst.
 const BURST_BYTES: u64 = 64 * MIB;
+/// The least distance that the plan keeps from the limit. Compaction, the backup and the buffers of
+/// the WAL take about this much at once, without a reservation.
+const HEADROOM_BYTES: u64 = 32 * MIB;
 const CACHE_BYTES_MAX: u64 = 128 * MIB;
 const HISTORY_BYTES: (u64, u64) = (4 * MIB, 16 * MIB);
 const BACKUP_BYTES: (u64, u64) = (4 * MIB, 64 * MIB);
@@ -61,6 +65,8 @@ pub struct MemoryPlan {
     pub write_response_bytes: usize,
     /// Entries that wait for the backup.
     pub backup_bytes: usize,
+    /// The process has entered the headroom below its limit.
+    pub is_short: bool,
     /// The process is about to reach the limit, so new connections and watchers must wait.
     pub is_exhausted: bool,
 }
@@ -76,6 +82,11 @@ impl MemorySettings {
         if self.limit_bytes == 0 { host_bytes } else { self.limit_bytes.min(host_bytes) }
     }
 
+    /// Each client thread has buffers of its own, which lagging watchers fill with about 10 MiB.
+    pub(crate) fn client_threads_max(&self) -> usize {
+        usize::try_from(self.limit() / LIMIT_BYTES_MIN).map_or(usize::MAX, |count| count.max(1))
+    }
+
     /// The plan of a member that has loaded nothing yet.
     pub fn initial_plan(&self) -> MemoryPlan {
         self.plan(self.limit(), MemoryUse::default())
@@ -87,7 +98,8 @@ impl MemorySettings {
         let wanted = REQUEST_BYTES.max(limit / 8).min(free / 3);
         let requests = match self.request_bytes {
             0 => {
-                let left = (limit / 8 * 7).saturating_sub(others + used.cache_bytes);
+                let usable = limit.saturating_sub(HEADROOM_BYTES.max(limit / 8));
+                let left = usable.saturating_sub(others + used.cache_bytes);
                 wanted.min(left).max(REQUEST_BYTES.min(self.message_bytes.saturating_mul(4)))
             }
             bytes => bytes.max(REQUEST_BYTES),
@@ -107,6 +119,7 @@ impl MemorySettings {
             request_bytes: size(requests),
             write_response_bytes: size(requests.max(REQUEST_BYTES) / 4),
             backup_bytes: size((free / 8).clamp(BACKUP_BYTES.0, BACKUP_BYTES.1)),
+            is_short: used.resident_bytes + HEADROOM_BYTES.max(limit / 16) > limit,
             is_exhausted: used.resident_bytes > limit / 10 * 9,
         }
     }
@@ -192,10 +205,19 @@ mod tests {
     fn memory_without_a_share_shrinks_the_cache_before_the_request_budget() {
         let resident = |size| MemoryUse { resident_bytes: size * MIB, ..MemoryUse::default() };
         assert_eq!(mebibytes(DEFAULTS, 128, resident(20)), [8, 32]);
-        assert_eq!(mebibytes(DEFAULTS, 128, resident(70)), [2, 32]);
-        assert_eq!(mebibytes(DEFAULTS, 128, resident(100)), [0, 12]);
+        assert_eq!(mebibytes(DEFAULTS, 128, resident(70)), [2, 26]);
+        assert_eq!(mebibytes(DEFAULTS, 128, resident(84)), [0, 12]);
+        assert!(!DEFAULTS.plan(128 * MIB, resident(84)).is_short);
+        assert!(DEFAULTS.plan(128 * MIB, resident(100)).is_short);
         assert_eq!(mebibytes(DEFAULTS, 128, resident(120)), [0, 8]);
         assert!(DEFAULTS.plan(128 * MIB, resident(120)).is_exhausted);
+    }
+
+    #[test]
+    fn a_small_limit_has_few_client_threads() {
+        let threads =
+            |limit| MemorySettings { limit_bytes: limit * MIB, ..DEFAULTS }.client_threads_max();
+        assert_eq!([64, 128, 256].map(threads), [1, 2, 4]);
     }
 
     #[test]

@@ -35,6 +35,9 @@ pub struct Memory {
     pub limit_bytes: u64,
     /// For entries and their changes, until the database has them.
     pub capacity_bytes: u64,
+    /// The part of the capacity for which credit is granted. It may fall at once, while entries
+    /// that were sent on earlier credit are still accepted.
+    pub credit_bytes: u64,
     /// The most bytes in flight between this member and another.
     pub window_bytes: u64,
 }
@@ -136,12 +139,16 @@ impl Node {
         self.bytes_after(0)
     }
 
-    /// Whether messages with entries must be dropped. The entries that count here leave the memory
-    /// without any further append.
-    pub fn is_overloaded(&self) -> bool {
+    /// Whether a message with entries from this member must be dropped. The entries that count here
+    /// leave the memory without any further append.
+    pub fn is_overloaded(&self, from: u64) -> bool {
         let Some(memory) = self.flow.memory else { return false };
         if self.is_leader() {
-            return self.held_bytes(u64::MAX) > memory.capacity_bytes + 2 * memory.window_bytes;
+            // A lost proposal times out. One that was sent on credit is therefore accepted even if
+            // the capacity has fallen since.
+            let has_credit = self.flow.followers.get(&from).is_some_and(|it| it.credit.is_some());
+            let bytes_max = memory.capacity_bytes + 2 * memory.window_bytes;
+            return self.held_bytes(u64::MAX) > if has_credit { 3 * bytes_max } else { bytes_max };
         }
         // These are copied into the WAL's buffer.
         let unsynced = self.bytes_after(self.persisted_index());
@@ -157,7 +164,7 @@ impl Node {
     /// The credit for entries after `index`.
     pub(crate) fn credit_after(&self, index: u64) -> Option<u64> {
         let memory = self.flow.memory?;
-        Some(memory.capacity_bytes.saturating_sub(self.held_bytes(index)).min(memory.window_bytes))
+        Some(memory.credit_bytes.saturating_sub(self.held_bytes(index)).min(memory.window_bytes))
     }
 
     /// The memory of the unapplied entries up to `index`, and of the unwritten changes.

@@ -163,7 +163,7 @@ impl<R: Copy + Ord> Replica<R> {
                 || retcd_consensus::is_relayed(&message));
         let mut raft = self.raft();
         raft.set_unwritten_bytes(self.reader.unwritten_bytes());
-        if has_entries && (raft.is_overloaded() || !accepts_entries()) {
+        if has_entries && (raft.is_overloaded(message.from) || !accepts_entries()) {
             return Ok(());
         }
         raft.step(message)

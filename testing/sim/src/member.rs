@@ -287,10 +287,11 @@ impl Process {
             // The checks of availability need a window that lasts for a round trip.
             let scale = if environment.plan.round_trip_ms.is_none() { 1 } else { 200 };
             let window_bytes = scale * (200 + config.seed % 2000);
-            let capacity_bytes = 10 * window_bytes;
+            let (capacity_bytes, is_short) = (10 * window_bytes, environment.plan.seed % 15 == 4);
             raft.set_memory(retcd_consensus::Memory {
                 limit_bytes: u64::MAX,
                 capacity_bytes,
+                credit_bytes: if is_short { 2 * window_bytes } else { capacity_bytes },
                 window_bytes,
             });
         }

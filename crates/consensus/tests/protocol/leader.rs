@@ -93,7 +93,8 @@ fn proposals_of_followers_leave_with_the_leaders_own() {
 const MIB: u64 = 1 << 20;
 
 fn memory(limit: u64, window_bytes: u64) -> Memory {
-    Memory { limit_bytes: limit * MIB, capacity_bytes: 3 * window_bytes, window_bytes }
+    let capacity_bytes = 3 * window_bytes;
+    Memory { limit_bytes: limit * MIB, capacity_bytes, credit_bytes: capacity_bytes, window_bytes }
 }
 
 /// Passes the leader's messages for member 2 on, and the responses back. Returns the entry count.
@@ -142,6 +143,26 @@ fn a_follower_forwards_little_until_its_new_leader_grants_credit() {
     leader.tick();
     exchange(&mut leader, &mut follower);
     assert_eq!(follower.proposal_window_bytes(), 4 << 20);
+}
+
+#[test]
+fn a_leader_that_is_short_of_memory_accepts_what_was_sent_on_credit() {
+    let (mut leader, mut follower) = (leader(), follower());
+    follower.set_memory(memory(1024, 32 * MIB));
+    leader.set_memory(Memory { credit_bytes: MIB, ..memory(128, MIB) });
+    leader.set_unwritten_bytes(8 << 20);
+    leader.tick();
+    exchange(&mut leader, &mut follower);
+    assert_eq!(follower.proposal_window_bytes(), 0);
+    assert!(!leader.is_overloaded(2));
+    assert!(leader.is_overloaded(3), "it has never reported a credit");
+    leader.set_unwritten_bytes(16 << 20);
+    assert!(leader.is_overloaded(2));
+
+    leader.set_unwritten_bytes(2 << 20);
+    leader.tick();
+    exchange(&mut leader, &mut follower);
+    assert_eq!(follower.proposal_window_bytes(), 0, "the capacity is not full, but the credit is");
 }
 
 #[test]

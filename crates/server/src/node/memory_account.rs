@@ -1,9 +1,9 @@
 //! [`MemoryAccount`]: applies the [`MemoryPlan`] to the parts of a running member.
 //!
-//! The plan is made again ten times per second. Requests only read its results from atomics.
+//! The plan is made again ten times per second, and more often near the limit. Requests only read its results from atomics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use retcd_config::{IndexLimits, MemoryPlan, MemorySettings, MemoryUse, host, logging};
@@ -13,8 +13,13 @@ use retcd_telemetry::metrics::Metrics;
 use super::Node;
 
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The limit is read again after this many plans, since Kubernetes resizes running pods.
-const PLANS_PER_LIMIT: usize = 10;
+/// The interval within [`NEAR_BYTES`] of the limit, which large values can take in [`INTERVAL`].
+const NEAR_INTERVAL: Duration = Duration::from_millis(10);
+const NEAR_BYTES: u64 = 48 << 20;
+/// The limit is read again this often, since Kubernetes resizes running pods.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// While memory is short, other members send about one large entry at a time.
+const SHORT_CREDIT_BYTES: usize = 1 << 20;
 /// Below the size of a peer's send queue, and enough for a gigabit link with a round trip of 300 ms.
 const WINDOW_BYTES_MAX: usize = 48 << 20;
 
@@ -61,9 +66,10 @@ pub(crate) async fn run(node: &Node) {
     let account = node.local.account();
     let mut limit = account.plan().limit_bytes;
     loop {
-        for _ in 0..PLANS_PER_LIMIT {
-            tokio::time::sleep(INTERVAL).await;
-            update(node, limit);
+        let next_read = Instant::now() + LIMIT_INTERVAL;
+        while Instant::now() < next_read {
+            let is_near = update(node, limit).resident_bytes + NEAR_BYTES > limit;
+            tokio::time::sleep(if is_near { NEAR_INTERVAL } else { INTERVAL }).await;
         }
         let current = account.settings.limit();
         if std::mem::replace(&mut limit, current) != current {
@@ -72,8 +78,8 @@ pub(crate) async fn run(node: &Node) {
     }
 }
 
-/// Makes a plan for this limit, and resizes every share.
-pub(crate) fn update(node: &Node, limit: u64) {
+/// Makes a plan for this limit, and resizes every share. Returns the use that the plan is based on.
+pub(crate) fn update(node: &Node, limit: u64) -> MemoryUse {
     let Node { local, reader, .. } = node;
     let (account, budget) = (local.account(), local.memory());
     let used = MemoryUse {
@@ -94,13 +100,16 @@ pub(crate) fn update(node: &Node, limit: u64) {
     if plan.cache_bytes < before.cache_bytes / 8 * 7 && reader.cached_bytes() > plan.cache_bytes {
         node.database.storage().flush_soon();
     }
+    let capacity = budget.unwritten_bytes_max();
     let mut raft = node.replica.raft();
     raft.set_memory(Memory {
         limit_bytes: limit,
-        capacity_bytes: budget.unwritten_bytes_max() as u64,
+        capacity_bytes: capacity as u64,
+        credit_bytes: if plan.is_short { SHORT_CREDIT_BYTES } else { capacity } as u64,
         window_bytes: (budget.limit() / 8).min(WINDOW_BYTES_MAX) as u64,
     });
     account.voters_limit.store(raft.memory_limit().unwrap_or(u64::MAX), Ordering::Relaxed);
+    used
 }
 
 /// Publishes the use and the size of each share.

@@ -151,7 +151,7 @@ impl LocalHub {
         }
     }
 
-    /// Follows the memory budget, and closes stalled streams while other watchers wait for memory.
+    /// Follows the memory budget, and closes stalled streams while others need their memory.
     fn limit_buffers(&mut self) {
         self.hub.resize_buffers(hub_buffer_bytes(&self.store.node));
         let now = self.store.node.local.now();
@@ -159,7 +159,8 @@ impl LocalHub {
             self.next_stall_check = now + STALL_TIMEOUT;
             let before = self.evicted.len();
             let mut stalled = self.hub.stalled_streams().into_iter();
-            while let Some(id) = stalled.next().filter(|_| self.hub.is_starved()) {
+            let is_short = self.store.node.local.account().plan().is_short;
+            while let Some(id) = stalled.next().filter(|_| is_short || self.hub.is_starved()) {
                 self.counts.close(&self.hub, id);
                 self.hub.close_stream(id);
                 self.evicted.insert(id);

@@ -16,7 +16,7 @@ const SLICE_RECORDS_MAX: usize = 1000;
 const SLICE_RECORDS_MIN: usize = 16;
 const SLICE_RECORDS_FIRST: usize = 128;
 /// A slice with more bytes makes the next one smaller, one with less than a quarter larger.
-pub(crate) const SLICE_BYTES: usize = 2 << 20;
+pub(crate) const SLICE_BYTES: usize = 1 << 20;
 
 /// The next revision and the index of each watcher that is behind.
 type Behind = BTreeSet<(i64, u32)>;
