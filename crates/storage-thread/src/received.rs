@@ -50,7 +50,7 @@ pub fn recover(
     initial: &InitialState,
 ) -> Result<LmdbBackend, Failure> {
     // Of a long log, `initial` lacks the oldest entries, whose member changes a conversion needs.
-    if initial.snapshot_index == snapshot.index {
+    if initial.snapshot_index <= snapshot.index {
         retcd_conversion::adopt(layout, &options, snapshot, &initial.entries)?;
     } else if is_bbolt(&layout.backend_path()).map_err(retcd_conversion::Error::from)? {
         let entries = retcd_conversion::read_entries(layout, &options.keys, snapshot)?;
