@@ -325,6 +325,7 @@ impl Config {
     }
 
     /// Threads that serve clients: one per core, but from four cores up one core is left for consensus and disk.
+    /// A small memory limit lowers the number.
     pub fn client_threads(&self) -> usize {
         match usize::try_from(self.client_threads).unwrap_or(usize::MAX) {
             0 if self.is_arbiter => 1,

@@ -260,6 +260,6 @@ settings! {
     experimental_value_cache_bytes(u64) = "experimental-value-cache-bytes";
     /// `--experimental-request-memory-bytes`: memory budget for requests: responses, queued and unwritten changes, watch events; 0 = a share of the memory limit. Default: `0`.
     experimental_request_memory_bytes(u64) = "experimental-request-memory-bytes";
-    /// `--experimental-client-threads`: threads that serve clients; 0 = one per core, minus one with four or more cores, at most 16. Default: `0`.
+    /// `--experimental-client-threads`: threads that serve clients; 0 = one per core, minus one with four or more cores, at most 16, and at most one per 64 MiB of the memory limit. Default: `0`.
     experimental_client_threads(u64) = "experimental-client-threads";
 }
