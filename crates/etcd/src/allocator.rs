@@ -112,7 +112,7 @@ pub(crate) fn set_purge_delay(delay_ms: libc::c_long) {
 }
 
 /// Makes large blocks go back to the kernel as soon as they are freed, also those of LMDB and zstd,
-/// which use the C library's allocator. Needs a purge delay of 0.
+/// which use the C library's allocator. Needs a purge delay of 0. glibc's setting is never undone.
 #[cfg(target_os = "linux")]
 pub(crate) fn set_saves_memory(saves_memory: bool) {
     SAVES_MEMORY.store(saves_memory, Ordering::Relaxed);

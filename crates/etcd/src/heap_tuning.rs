@@ -17,7 +17,7 @@ const BYTES_PER_THREAD: u64 = 16 << 20;
 const MARGIN_BYTES: u64 = 384 << 20;
 /// With less free memory than this, freed pages are returned at once. Even a purge delay of 10 ms
 /// keeps about 50 MiB under a load of large values.
-const DELAYED_BYTES: u64 = 160 << 20;
+const SAVING_MARGIN_BYTES: u64 = 160 << 20;
 /// The first and the longest interval between checks. A start may load a large index at once.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ pub(crate) fn start(config: &Config) {
         }
         if sets_purging {
             let delay_ms = if is_tight { 10 } else { 1000 };
-            let saves_memory = lacks(DELAYED_BYTES);
+            let saves_memory = lacks(SAVING_MARGIN_BYTES);
             allocator::set_purge_delay(if saves_memory { 0 } else { delay_ms });
             allocator::set_saves_memory(saves_memory);
         }

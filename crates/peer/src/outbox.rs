@@ -221,7 +221,7 @@ impl Queue {
     }
 
     /// Like [`push`](Self::push). Raft never repeats a forwarded proposal, so its loss costs a client
-    /// a timeout. Proposals are therefore merged, and only their bytes are limited.
+    /// a timeout. Proposals are therefore merged, and have the higher limit of a stream's queue.
     fn push_for_pipeline(&mut self, mut message: Message) -> bool {
         if !is_mergeable(&message) {
             return self.push(message, PIPELINE_MESSAGES_MAX);

@@ -49,7 +49,8 @@ pub fn recover(
     snapshot: &walpb::Snapshot,
     initial: &InitialState,
 ) -> Result<LmdbBackend, Failure> {
-    // Of a long log, `initial` lacks the oldest entries, whose member changes a conversion needs.
+    // A conversion needs all membership changes since the snapshot. If the start has dropped the
+    // oldest entries to save memory, they are read again.
     if initial.snapshot_index <= snapshot.index {
         retcd_conversion::adopt(layout, &options, snapshot, &initial.entries)?;
     } else if is_bbolt(&layout.backend_path()).map_err(retcd_conversion::Error::from)? {

@@ -1,6 +1,6 @@
 //! [`MemoryAccount`]: applies the [`MemoryPlan`] to the parts of a running member.
 //!
-//! The plan is made again ten times per second, and more often near the limit. Requests only read its results from atomics.
+//! The plan is made again ten times per second, and more often near the limit.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -13,7 +13,8 @@ use retcd_telemetry::metrics::Metrics;
 use super::Node;
 
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The interval within [`NEAR_BYTES`] of the limit, which large values can take in [`INTERVAL`].
+/// The interval within [`NEAR_BYTES`] of the limit, where a burst of large values would outrun the
+/// usual one.
 const NEAR_INTERVAL: Duration = Duration::from_millis(10);
 const NEAR_BYTES: u64 = 48 << 20;
 /// The limit is read again this often, since Kubernetes resizes running pods.
