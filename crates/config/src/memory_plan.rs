@@ -155,7 +155,7 @@ impl IndexLimits {
     }
 
     /// The memory that is free when the index is full.
-    pub fn spare_bytes(self) -> u64 {
+    fn spare_bytes(self) -> u64 {
         self.free_bytes(self.for_keys())
     }
 

@@ -11,7 +11,7 @@
 //! | `MsgHeartbeat` | `logTerm` | the leader's commit index; `commit` is limited to what the follower has |
 //! | `MsgHeartbeat` to an observer | `index` | the same; it also shows that the leader supports relays |
 //! | `MsgHeartbeatResp` | `index` | the position of an observer's source among the voters, from 1 |
-//! | | `rejectHint` | the leadership priority, or [`DISK_PROBLEM`] |
+//! | | `rejectHint` | the leadership priority, [`DISK_PROBLEM`] or [`INSTALLING`] |
 //! | | `commit` | the follower's commit index, as far as its log is durable |
 //! | | `logTerm` | the first entry in an arbiter's log |
 //! | | `reject` | the follower's files are damaged |
@@ -77,12 +77,17 @@ pub(crate) struct FollowerState {
 
 /// Replaces the priority of a follower whose disk hangs or is full. Older releases read it as 0.
 const DISK_PROBLEM: u64 = 1 << 32;
+/// Likewise for a follower that installs a snapshot.
+const INSTALLING: u64 = 2 << 32;
 
 impl FollowerState {
     pub(crate) fn write(&self, response: &mut Message) {
         response.index = self.source.map_or(0, |position| position as u64 + 1);
-        response.reject_hint =
-            if self.report.has_disk_problem { DISK_PROBLEM } else { self.priority.into() };
+        response.reject_hint = match self.report {
+            Report { has_disk_problem: true, .. } => DISK_PROBLEM,
+            Report { is_installing: true, .. } => INSTALLING,
+            Report { .. } => self.priority.into(),
+        };
         response.commit = self.report.commit;
         response.log_term = self.report.log_start.unwrap_or(0);
         response.reject = self.report.is_damaged;
@@ -98,6 +103,7 @@ impl FollowerState {
                 log_start,
                 is_damaged: response.reject,
                 has_disk_problem: response.reject_hint == DISK_PROBLEM,
+                is_installing: response.reject_hint == INSTALLING,
             },
         }
     }

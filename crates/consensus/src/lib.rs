@@ -36,6 +36,7 @@
 //! - everything random (the election timeouts) comes from [`Config::seed`].
 
 mod arbiter;
+mod catch_up;
 mod check;
 mod commit_notices;
 mod config;
@@ -64,6 +65,7 @@ mod reports;
 mod status;
 
 pub use arbiter::MissingEntries;
+pub use catch_up::CatchUp;
 pub use commit_notices::Audience;
 pub use config::Config;
 pub use error::{Error, Refusal};
@@ -73,5 +75,5 @@ pub use flow_control::Memory;
 pub use initial::{FirstMember, InitialState};
 pub use node::Node;
 pub use output::{Output, Persist, ReadState, SoftState};
-pub use reports::Report;
+pub use reports::{Pace, Report};
 pub use status::{PeerProgress, ProgressState, Role, Status};

@@ -74,6 +74,11 @@ impl Log {
         self.base_index + 1
     }
 
+    /// Peers that lack the entry at this index get a snapshot.
+    pub(crate) fn compacted_index(&self) -> u64 {
+        self.compacted.0
+    }
+
     pub(crate) fn last(&self) -> u64 {
         self.base_index + self.entries.len() as u64
     }

@@ -140,6 +140,9 @@ impl Node {
 
     /// Reports whether a snapshot was delivered to `id`. Must be called for every `MsgSnap` of an output.
     pub fn report_snapshot(&mut self, id: u64, delivered: bool) {
+        if delivered {
+            self.note_delivered_snapshot(id);
+        }
         if !self.relay.serves(id) {
             self.library.report_snapshot(id, delivered);
         }

@@ -20,6 +20,7 @@ use retcd_api::raftpb::{self, EntryType};
 use retcd_mutants::{Mutant, checks_invariants, is_on};
 
 use crate::arbiter::Arbiter;
+use crate::catch_up::CatchUps;
 use crate::commit_notices::{CommitNotices, Confirmed};
 use crate::early_apply::CommittedOutput;
 use crate::extensions::{self, FollowerState, MemoryState, Subscribe};
@@ -54,6 +55,7 @@ pub struct Node {
     pub(crate) forwarding: Forwarding,
     pub(crate) flow: FlowControl,
     pub(crate) limits: MemoryLimits,
+    pub(crate) catch_ups: CatchUps,
     pub(crate) relay: Relay,
     /// `None` unless this member is an arbiter.
     pub(crate) arbiter: Option<Arbiter>,
@@ -138,6 +140,7 @@ impl Node {
             forwarding: Forwarding::default(),
             flow: FlowControl::default(),
             limits: MemoryLimits::default(),
+            catch_ups: CatchUps::default(),
             relay: Relay::new(config),
             arbiter: config.is_arbiter.then(Arbiter::default),
             never_campaigns: false,
@@ -174,6 +177,7 @@ impl Node {
         self.tick_arbiter();
         self.tick_priority();
         self.tick_lag();
+        self.tick_catch_ups();
         self.limits.tick(self.election_ticks);
         self.probe_full_windows();
         if self.is_election_due() && !self.may_campaign() {
@@ -547,6 +551,16 @@ impl Node {
                         return Ok(());
                     }
                 }
+                let before = self.library.members().get(from).map(|it| (it.matched, it.state));
+                self.library.step(message)?;
+                if let Some((matched, state)) = before {
+                    self.note_acknowledgement(
+                        from,
+                        matched,
+                        state == raft::ProgressState::Replicate,
+                    );
+                }
+                return Ok(());
             }
             MessageType::MsgHeartbeatResponse if message.term == self.term() => {
                 let FollowerState { source, priority, report } = FollowerState::read(&message);
@@ -589,6 +603,11 @@ impl Node {
         self.update();
     }
 
+    /// Whether a received snapshot waits for the next output.
+    pub fn has_snapshot(&self) -> bool {
+        self.library.has_snapshot()
+    }
+
     /// Whether a snapshot was received that is not applied yet.
     pub fn is_restoring(&self) -> bool {
         self.library.has_snapshot() || self.restored.is_some()
@@ -613,6 +632,7 @@ impl Node {
             self.notices = CommitNotices::default();
             self.relay.leader_changed();
             self.flow.leader_changed();
+            self.catch_ups.leader_changed();
             self.reports.followers.clear();
             // The senders treat dropped proposals like lost messages.
             self.drop_forwarded();

@@ -6,6 +6,8 @@ use crate::node::Node;
 
 /// A follower lags if an entry is still unapplied this many election timeouts after the follower learned of its commit.
 const LAG_TIMEOUTS: usize = 4;
+/// The election timeouts over which the [`Pace`] is measured.
+const PACE_TIMEOUTS: usize = 10;
 
 /// A member's last report about its data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,6 +19,22 @@ pub struct Report {
     pub is_damaged: bool,
     /// A disk of the member hangs or is full, so it should not lead.
     pub has_disk_problem: bool,
+    /// The member has a snapshot that it has not applied yet, so it cannot lead.
+    pub is_installing: bool,
+}
+
+/// How fast a lagging follower has applied entries lately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pace {
+    /// The duration of the measurement.
+    pub ticks: usize,
+    /// The entries that this member has applied in that time.
+    pub applied: u64,
+    /// The entries that the leader has committed in that time.
+    pub committed: u64,
+    /// The committed entries that were unapplied at its end.
+    pub behind: u64,
 }
 
 #[derive(Debug, Default)]
@@ -29,6 +47,9 @@ pub(crate) struct Reports {
     leaders_commit: u64,
     /// An earlier value of `leaders_commit`, and the number of ticks for which it has been unapplied.
     unapplied: (u64, usize),
+    /// The applied index and `leaders_commit` when the measurement began, and the ticks since then.
+    measuring: Option<(u64, u64, usize)>,
+    pace: Option<Pace>,
     pub(crate) followers: BTreeMap<u64, Report>,
 }
 
@@ -66,6 +87,12 @@ impl Node {
         leaders_commit.checked_sub(self.applied_index()).filter(|count| is_late && *count > 0)
     }
 
+    /// `None` unless this follower [lags](Self::lag), and has applied entries but no snapshot
+    /// during a whole measurement.
+    pub fn pace(&self) -> Option<Pace> {
+        self.reports.pace.filter(|pace| pace.applied > 0 && self.lag().is_some())
+    }
+
     pub(crate) fn report_of(&self, id: u64) -> Report {
         if id != self.id() {
             return self.reports.followers.get(&id).copied().unwrap_or_default();
@@ -75,6 +102,7 @@ impl Node {
             log_start: self.is_arbiter().then_some(self.reports.log_start),
             is_damaged: self.reports.is_damaged || self.has_lost_entries(),
             has_disk_problem: self.reports.has_disk_problem,
+            is_installing: self.is_restoring(),
         }
     }
 
@@ -83,5 +111,27 @@ impl Node {
         let is_applied = self.applied_index() >= index;
         self.reports.unapplied =
             if is_applied { (self.reports.leaders_commit, 0) } else { (index, ticks + 1) };
+        self.measure_pace();
+    }
+
+    fn measure_pace(&mut self) {
+        let (applied, commit) = (self.applied_index(), self.reports.leaders_commit);
+        if applied >= commit || self.is_restoring() || self.leader() == 0 {
+            (self.reports.measuring, self.reports.pace) = (None, None);
+            return;
+        }
+        let (applied_before, commit_before, ticks) =
+            self.reports.measuring.get_or_insert((applied, commit, 0));
+        if *ticks < PACE_TIMEOUTS * self.election_ticks {
+            *ticks += 1;
+            return;
+        }
+        self.reports.pace = Some(Pace {
+            ticks: *ticks,
+            applied: applied - *applied_before,
+            committed: commit - *commit_before,
+            behind: commit - applied,
+        });
+        self.reports.measuring = Some((applied, commit, 1));
     }
 }

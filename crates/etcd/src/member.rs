@@ -46,7 +46,10 @@ pub(crate) fn run(config: Config) -> Result<(), Error> {
     let process = Process { config: config.clone(), stop: request.clone() };
     let stop = request.token();
     let (supervisor, halt) = (Arc::new(process), CancellationToken::new());
-    let (files, restarts) = (Files::default(), restart::consecutive());
+    let (mut files, restarts) = (Files::default(), restart::consecutive());
+    if retcd_failpoints::has_small_log() {
+        files.segment_bytes_max = 1 << 20;
+    }
     let is_embedded = false;
     let host = Host { listeners, files, supervisor, stop, halt, restarts, is_embedded };
     server::run(&config, host)?;

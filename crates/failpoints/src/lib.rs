@@ -25,6 +25,12 @@ pub use registry::{error, hit, start};
 /// Whether this is a test build.
 pub const IS_ACTIVE: bool = cfg!(feature = "active");
 
+/// Whether a test wants a log whose limits a few megabytes of writes reach, by setting
+/// `RETCD_SMALL_LOG`. Only debug builds and those with failpoints read that variable.
+pub fn has_small_log() -> bool {
+    (IS_ACTIVE || cfg!(debug_assertions)) && std::env::var_os("RETCD_SMALL_LOG").is_some()
+}
+
 /// Takes the point's action: nothing, a pause, or the end of the process.
 #[cfg(not(feature = "active"))]
 #[inline]

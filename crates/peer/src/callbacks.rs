@@ -255,9 +255,6 @@ pub trait Leadership: Send + Sync {
 
     /// Whether this member still leads in the term of the snapshot message.
     fn is_held(&self) -> bool;
-
-    /// Reports that the receiver has the database.
-    fn complete(self: Box<Self>);
 }
 
 /// A file that is being saved.

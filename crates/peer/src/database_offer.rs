@@ -70,10 +70,7 @@ pub(crate) async fn offer(
         match progress.stage() {
             Stage::Running if lead.is_held() => {}
             Stage::Running => return Err(Error::Deposed),
-            Stage::Done => {
-                lead.complete();
-                return Ok(None);
-            }
+            Stage::Done => return Ok(None),
             Stage::Unavailable if progress.takes_records => return Ok(Some(Encoding::Records)),
             Stage::Unavailable => return Ok(Some(Encoding::Bbolt)),
         }

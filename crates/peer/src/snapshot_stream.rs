@@ -38,6 +38,9 @@ use super::wire::frame::{self, Item, SNAPSHOT_HEAD_BYTES_MAX};
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the receiver may take to make the file durable after its last byte. Far longer than any round trip.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout grows by a second for this many bytes: a receiver may convert the file, and cannot
+/// report its progress.
+const CONVERTED_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// The length of the database, so that the receiver can check its free space. etcd neither sends nor reads this header.
 const BYTES_HEADER: HeaderName = HeaderName::from_static("x-snapshot-bytes");
@@ -173,13 +176,14 @@ async fn post(shared: &Shared, peer: &Peer, snapshot: OutgoingSnapshot) -> Resul
         request.headers_mut().insert(BYTES_HEADER, snapshot.bytes.into());
         connection.call(request).await
     };
+    let limit = ANSWER_TIMEOUT + Duration::from_secs(snapshot.bytes / CONVERTED_BYTES_PER_SECOND);
     let too_late = async {
         sent.cancelled().await;
-        tokio::time::sleep(ANSWER_TIMEOUT).await;
+        tokio::time::sleep(limit).await;
     };
     let answer = tokio::select! {
         answer = answer => answer,
-        () = too_late => Err(connection::Error::Timeout(ANSWER_TIMEOUT)),
+        () = too_late => Err(connection::Error::Timeout(limit)),
     };
     let result =
         answer.map_err(Error::from).and_then(|answer| pipeline::check_answer(&url, &answer, true));

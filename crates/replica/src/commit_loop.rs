@@ -14,6 +14,7 @@
 //! Writes and applies run outside the loop's lock, so another thread can take turns while either is slow. During a slow write,
 //! entries that the other members commit are applied and answered before the local log has them, and the outputs of these turns
 //! form the next write. During a slow apply, votes and entries are still written, so elections and replication continue.
+//! The installation of a received database is such an apply.
 //!
 //! If most syncs are slow, step 1 only hands the write to another thread ([`CommitLoop::offloads`]), and turns never wait for the disk.
 //!
@@ -28,6 +29,7 @@
 
 mod apply;
 mod grouping;
+mod install;
 mod window;
 
 use std::collections::{HashMap, VecDeque};
@@ -107,6 +109,8 @@ pub struct CommitLoop<R> {
     machine: Option<StateMachine>,
     /// The index of the last applied entry. Membership changes up to it are also applied to Raft.
     applied_index: u64,
+    /// A snapshot that the log has, and whose database is not installed yet.
+    received: Option<walpb::Snapshot>,
     /// Entries that wait for the next [`Apply`]. They share their data with Raft's log in memory.
     committed: VecDeque<Entry>,
     writer: LogWriter,
@@ -170,6 +174,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             replica,
             applied_index: machine.applied_index(),
             machine: Some(machine),
+            received: None,
             committed: VecDeque::new(),
             applying_count: 0,
             writer: LogWriter::new(wal, snapshots, settings.sync, may_pad),
@@ -255,7 +260,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
                 self.replica.write_begins(environment.now());
             }
             if let Some(snapshot) = received {
-                self.install(&snapshot, environment)?;
+                self.snapshot_written(snapshot, environment);
             }
         }
         hit("raftAfterSave");
@@ -360,7 +365,11 @@ impl<R: Copy + Ord> CommitLoop<R> {
             assert_eq!(machine.applied_index(), self.applied_index, "only this loop applies");
             assert_eq!(self.applying_count, 0, "an apply returns its waiters");
             let next = self.committed.front().map_or(0, |entry| entry.index);
-            assert!(next <= self.applied_index + 1, "entries are applied without a gap");
+            let restored = self.replica.raft().is_restoring();
+            assert!(
+                restored || next <= self.applied_index + 1,
+                "entries are applied without a gap"
+            );
         }
     }
 
@@ -402,8 +411,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         self.run_commands(&mut raft, requests, environment);
         self.send_commit_index(&mut raft, now);
         self.limit_apply(&raft, environment);
-        // A received database is installed as soon as it is written, so the entries before it must be applied by then.
-        let must_wait = raft.is_restoring() && (self.is_applying() || self.has_to_apply());
+        // A snapshot replaces the log, so the entries before it must be applied first.
+        let must_wait = raft.has_snapshot() && (self.is_applying() || self.has_to_apply());
         let output = (raft.has_output() && !must_wait).then(|| raft.take_output());
         let (is_leader, is_published) = (raft.is_leader(), replica.is_published(&raft));
         environment.set_logged_index(raft.logged_index());
@@ -582,10 +591,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         if let Some(index) = self.log.cut(raft.applied_index(), bytes_max) {
             raft.evict_entries(index);
         }
-        // A member that receives a snapshot needs the entries after it.
-        let needed = environment.needed_index();
-        let expired = self.log.expired(raft.applied_index(), needed).min(raft.first_index() - 1);
-        raft.compact_log(expired);
+        raft.keep_entries(self.log.kept_entries(self.replica.reader.record_totals()));
     }
 }
 
@@ -606,42 +612,11 @@ impl<R: Copy + Ord> CommitLoop<R> {
         if persist.must_sync {
             self.replica.write_begins(environment.now());
         }
+        if persist.snapshot.is_some() {
+            self.log.clear();
+        }
         self.log.add(&persist.entries);
         self.writer.push(Unwritten { number, persist, messages }, self.is_disk_awaited)
-    }
-
-    /// Installs the received database. The log already confirms its snapshot, so after a crash the next start completes the
-    /// installation.
-    fn install(
-        &mut self,
-        snapshot: &walpb::Snapshot,
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<(), Failure> {
-        assert!(self.committed.is_empty(), "the entries before a snapshot are applied");
-        let machine = self.machine.as_mut().expect("no entries are being applied");
-        let applied = self.applied_index;
-        environment.installs(applied, snapshot, false);
-        hit("raftBeforeApplySnap");
-        environment.set_logged_index(snapshot.index);
-        environment.install(snapshot.index, machine)?;
-        self.applied_index = machine.applied_index();
-        self.replica.apply_ended(true);
-        hit("raftAfterApplySnap");
-        self.writer.release(snapshot.index);
-        hit("raftAfterWALRelease");
-        self.log.clear();
-        if !is_on(Mutant::RepeatInstalled) {
-            // The received database may already contain the pending proposals, so they must not be retried.
-            self.waiters.values_mut().for_each(|proposed| proposed.data = None);
-        }
-        let conf_state = snapshot.conf_state.clone().unwrap_or_default();
-        self.replica.members_changed(&conf_state);
-        environment.members_changed(&conf_state);
-        debug_assert!(!self.replica.raft().is_leader(), "the new lessor is not promoted");
-        self.replica.answer_applied_reads(environment);
-        environment.post(true);
-        environment.installs(applied, snapshot, true);
-        Ok(())
     }
 }
 

@@ -19,6 +19,10 @@ use crate::requests::{Backlog, Proposal, Requests};
 /// The answer to a request.
 pub type Outcome = Result<Response, RpcError>;
 
+/// Replaces the database by a received one, and has the state machine read it. It runs outside the
+/// commit loop's lock. After an error the process must exit, and the next start recovers.
+pub type Install = Box<dyn FnOnce(&mut StateMachine) -> Result<(), Failure> + Send>;
+
 /// The operations needed by any thread that calls Raft.
 pub trait Environment {
     /// Where the answer to a call goes.
@@ -86,9 +90,6 @@ pub trait CommitEnvironment: Environment {
     /// Whether watchers of this member wait for events.
     fn has_watchers(&self) -> bool;
 
-    /// The lowest index of the databases being sent to other members. Their receivers will need the entries after it.
-    fn needed_index(&self) -> Option<u64>;
-
     /// The log has all entries up to `index` durably. Later ones may be applied, but must not reach the database yet.
     fn set_logged_index(&mut self, index: u64);
 
@@ -99,11 +100,8 @@ pub trait CommitEnvironment: Environment {
     /// since a later entry may be the compaction that frees the space.
     fn is_disk_full(&self) -> bool;
 
-    /// Replaces the database by the one that was received for the Raft snapshot at `index`, and has `machine` read it.
-    ///
-    /// # Errors
-    /// A disk or database failure: the process must exit. The next start recovers from the files.
-    fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure>;
+    /// Prepares the installation of the database that was received for this Raft snapshot.
+    fn begin_install(&mut self, snapshot: &walpb::Snapshot) -> Install;
 
     /// Reports whether the log's disk is full. Called after each attempt to write Raft's output.
     fn set_log_full(&mut self, is_full: bool);
@@ -136,8 +134,8 @@ pub trait CommitEnvironment: Environment {
     /// A file of a Raft snapshot that another member has sent was saved.
     fn snapshot_saved(&mut self, _times: SaveTimes) {}
 
-    /// Called before and after a received database replaces the state at index `applied`.
-    fn installs(&mut self, _applied: u64, _snapshot: &walpb::Snapshot, _is_done: bool) {}
+    /// A received database has replaced the state at index `applied`.
+    fn installed(&mut self, _applied: u64, _snapshot: &walpb::Snapshot) {}
 }
 
 /// One write of the log.

@@ -46,7 +46,9 @@ pub mod start;
 pub use commit_loop::{Apply, CommitLoop, Progress};
 pub use database::{Compaction, DatabaseWriter, FLUSH_BYTES_MAX, SnapshotSaved};
 pub use disk_problems::DiskProblem;
-pub use environment::{CommitEnvironment, DatabaseEnvironment, Environment, LogWrite, Outcome};
+pub use environment::{
+    CommitEnvironment, DatabaseEnvironment, Environment, Install, LogWrite, Outcome,
+};
 pub use failover::EarlyElection;
 pub use leadership::LeaderChanges;
 pub use log_writer::{SyncSettings, Write};

@@ -35,10 +35,10 @@ impl MemoryLog {
         later.map(|(_, bytes)| bytes).sum()
     }
 
-    /// The index up to which followers get a snapshot instead of entries, once these have left the
-    /// memory. They get the later ones from the WAL.
-    pub(crate) fn expired(&self, applied: u64, needed: Option<u64>) -> u64 {
-        applied.saturating_sub(self.entries_max).min(needed.unwrap_or(u64::MAX))
+    /// The number of applied entries that absent members may miss without needing a snapshot. A
+    /// restart and a snapshot both take longer with more records, so the number grows with them.
+    pub(crate) fn kept_entries(&self, (records, record_bytes): (u64, u64)) -> u64 {
+        self.entries_max.saturating_mul((records / 1_000_000).max(record_bytes >> 30).max(1))
     }
 
     /// The index up to which applied entries leave the memory, so that at most `bytes_max` stay.
@@ -82,9 +82,10 @@ mod tests {
     }
 
     #[test]
-    fn entries_after_a_database_that_is_being_sent_do_not_expire() {
-        let log = MemoryLog::new(100);
-        assert_eq!((log.expired(500, Some(60)), log.expired(500, None)), (60, 400));
+    fn more_entries_are_kept_for_a_large_database() {
+        let sizes = [(0, 0), (1_999_999, 1 << 30), (30_000_000, 5 << 30), (4_000_000, 20 << 30)];
+        let kept = sizes.map(|totals| MemoryLog::new(100).kept_entries(totals));
+        assert_eq!(kept, [100, 100, 3000, 2000]);
     }
 
     #[test]

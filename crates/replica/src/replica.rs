@@ -252,6 +252,7 @@ impl<R: Copy + Ord> Replica<R> {
             peer.id != status.id
                 && presence.is_full_voter(peer.id)
                 && peer.recently_active
+                && !peer.report.is_installing
                 && peer.state == ProgressState::Replicate
         };
         let mut fit: Vec<_> = status.progress.iter().filter(is_fit).collect();

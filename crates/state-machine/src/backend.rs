@@ -82,6 +82,10 @@ pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 /// Called with the key of each record of a scan, its `KeyValue`, which may lack the value, and the length of the whole one.
 pub type VisitHead<'a> = &'a mut dyn FnMut(&[u8], &[u8], usize) -> ControlFlow<()>;
 
+/// Called with the key and the `KeyValue` of each record of a scan. If the latter lacks the value,
+/// the third argument has the length and the CRC-32C of the whole `KeyValue`.
+pub type VisitCrc<'a> = &'a mut dyn FnMut(&[u8], &[u8], Option<(usize, u32)>) -> ControlFlow<()>;
+
 /// An item of a *record stream*, which has all of a database: its dictionaries, and then each bucket in key order. Items are
 /// decrypted, but compressed records stay compressed, so a copy is no larger than its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,6 +131,11 @@ pub trait Backend: Send + Sync + 'static {
     /// The same for bucket `key` and a visitor that needs no values, which may cost less.
     fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Failure> {
         self.scan(Bucket::Key, from, &mut |key, record| visit(key, record, record.len()))
+    }
+
+    /// The same for a visitor that needs only the CRCs of values.
+    fn scan_crcs(&self, from: &[u8], visit: VisitCrc<'_>) -> Result<(), Failure> {
+        self.scan(Bucket::Key, from, &mut |key, record| visit(key, record, None))
     }
 
     /// Visits the record stream of a database that is not written meanwhile.

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  commit thread          client threads, watch hub        storage thread
-//!  StateMachine::apply    Reader::range, records, …        Reader::take_flush, compaction_step, evict, hash_kv
+//!  StateMachine::apply    Reader::range, records, …        Reader::take_flush, compaction_step, evict
 //!        │ write lock,          │ read lock,                     │ either lock,
 //!        ▼ a batch of entries   ▼ a few hundred keys             ▼ a slice
 //!  ┌───────────────────────────────────────────────────────────────────────┐

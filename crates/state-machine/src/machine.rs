@@ -247,16 +247,10 @@ impl StateMachine {
 
     /// Replaces the whole state by a received snapshot; readers and watchers continue with it.
     ///
-    /// The storage thread must not be at work meanwhile: its flushes and compaction batches belong to the old state.
+    /// The old index is freed before the new one is built, and readers wait meanwhile: see
+    /// [`Reader::is_reloading`]. After a failure all their reads fail. The storage thread must not
+    /// be at work: its flushes and compaction batches belong to the old state.
     pub fn install(&mut self, backend: Arc<dyn Backend>) -> Result<(), Failure> {
-        let loaded = self.load(backend)?;
-        self.replace(self.shared.store.write(), loaded);
-        Ok(())
-    }
-
-    /// Like [`install`](Self::install), but frees the old index before it builds the new one.
-    /// Readers wait meanwhile: see [`Reader::is_reloading`]. After a failure all their reads fail.
-    pub fn reload(&mut self, backend: Arc<dyn Backend>) -> Result<(), Failure> {
         let (shared, reader) = (&self.shared, self.reader());
         let statistics = (reader.census(), reader.tally());
         *shared.before_reload.lock() = Some(statistics);
@@ -302,7 +296,7 @@ impl StateMachine {
         self.shared.publish_lease_bytes();
         self.shared.gauges.set_size(size);
         drop(store);
-        // Freeing a big index takes a while: only after the lock is released.
+        // Closing a large database file takes a while: only after the lock is released.
         drop(old);
     }
 }

@@ -850,9 +850,30 @@ impl Reader {
         self.shared.holds.lock().break_below(self.compacted_revision());
     }
 
-    /// etcd's `HashKV`; revision 0 means the current one. Call it on the storage thread.
+    /// etcd's `HashKV`; revision 0 means the current one.
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, ReadError> {
-        self.shared.hash_kv(revision)
+        let hash = self.hash_kv_in_slices(revision, &mut |_| ControlFlow::Continue(()))?;
+        Ok(hash.expect("the hash is not cancelled"))
+    }
+
+    /// Like [`hash_kv`](Self::hash_kv). Returns `None` if `on_slice` has cancelled the hash.
+    pub fn hash_kv_in_slices(
+        &self,
+        revision: i64,
+        on_slice: crate::mvcc::OnSlice<'_>,
+    ) -> Result<Option<HashKv>, ReadError> {
+        self.shared.hash_kv(revision, on_slice)
+    }
+
+    /// The result of [`hash_kv`](Self::hash_kv), if a compaction has stored it.
+    pub fn stored_hash_kv(&self, revision: i64) -> Option<HashKv> {
+        self.shared.stored_hash(revision, self.revision())
+    }
+
+    /// Reads a slice of the stored records, which verifies their checksums. Returns where the next
+    /// slice begins.
+    pub fn verify_records(&self, from: Revision) -> Result<Option<Revision>, Failure> {
+        crate::mvcc::verify_slice(&*self.backend(), from)
     }
 
     /// Reads about `records` of the records that compactions have skipped, for their hashes. Returns true if more remain: until
@@ -864,10 +885,5 @@ impl Reader {
     /// The last compactions' hashes, newest first, as the corruption check compares them.
     pub fn compaction_hashes(&self) -> Vec<HashKv> {
         self.shared.hashes.lock().newest_first()
-    }
-
-    /// etcd's `Hash`: of all buckets of the backend.
-    pub fn hash(&self) -> Result<u32, Failure> {
-        crate::mvcc::hash_all_buckets(&*self.backend())
     }
 }

@@ -145,7 +145,7 @@ impl Store {
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) memory: MemoryLimits,
-    /// The statistics from before a [reload](crate::StateMachine::reload), while it runs.
+    /// The statistics from before an [installation](crate::StateMachine::install), while it runs.
     pub(crate) before_reload: Mutex<Option<(Census, Tally)>>,
     pub(crate) store: StoreLock,
     pub(crate) lessor: Mutex<Lessor>,

@@ -32,6 +32,8 @@ pub fn defragment_at_start(backend: &LmdbBackend, threshold_bytes: u64) -> Resul
 /// A running defragmentation and its waiters.
 pub(crate) struct Defragmentation {
     started: Instant,
+    /// When the next step may run.
+    pub(crate) due: Instant,
     before: Size,
     waiting: Vec<Reply<()>>,
 }
@@ -40,7 +42,8 @@ impl Defragmentation {
     pub(crate) fn start(backend: &LmdbBackend) -> Result<Self, Failure> {
         tracing::info!("starting defragment");
         let before = backend.size()?;
-        Ok(Defragmentation { started: Instant::now(), before, waiting: Vec::new() })
+        let started = Instant::now();
+        Ok(Defragmentation { started, due: started, before, waiting: Vec::new() })
     }
 
     pub(crate) fn add(&mut self, reply: Reply<()>) {

@@ -77,6 +77,12 @@ impl DiskSpace {
     }
 }
 
+/// The error for a request that needs a complete flush while the disk is full.
+pub(crate) fn unwritten_changes() -> RpcError {
+    let text = "etcdserver: no room in the database file for the newest changes";
+    RpcError::other(Code::ResourceExhausted, text)
+}
+
 /// Reads first, so that an unchanged flag does not invalidate other threads' cache lines.
 fn set(flag: &AtomicBool, value: bool) -> bool {
     flag.load(Ordering::Relaxed) != value && flag.swap(value, Ordering::Relaxed) != value

@@ -19,13 +19,14 @@ use retcd_state_machine::backend::Failure;
 use retcd_state_machine::schema::meta;
 use retcd_state_machine::state_hash::StateHash;
 use retcd_storage::backend::Pinned;
+use retcd_storage::progress_log::ProgressLog;
 use retcd_telemetry::metrics::Metrics;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::damage;
 use crate::error::Error;
-use crate::exports::Hold;
 use crate::handle::StorageHandle;
+use crate::throttle::Throttle;
 
 /// The maximum size of a piece of the file. A few pieces are queued for the connection.
 const PIECE_BYTES_MAX: usize = 128 << 10;
@@ -130,13 +131,18 @@ impl Exporter {
         let database = OpenDatabase::new(pinned, self.metrics.clone());
         let state = durable_state(&database.pinned).map_err(|failure| unknown(&failure))?;
         let state = state.ok_or_else(|| unknown(&Error::Empty))?;
-        let is_for_member = matches!(destination, Destination::Member(_));
-        let hold = is_for_member.then(|| self.storage.exports().hold(state.index));
         let (opened, measured) = oneshot::channel();
         let (sender, chunks) = chunks();
-        let damage = self.damage.clone();
-        let task =
-            Task { database, destination, sender, hold, damage, _permit: permit, _memory: memory };
+        let (damage, storage) = (self.damage.clone(), self.storage.clone());
+        let task = Task {
+            database,
+            destination,
+            sender,
+            storage,
+            damage,
+            _permit: permit,
+            _memory: memory,
+        };
         tokio::task::spawn_blocking(move || task.run(opened));
         let measured = measured.await.map_err(|_| RpcError::Stopped)?;
         let Opened { membership, storage_version, bytes, .. } =
@@ -230,8 +236,7 @@ struct Task {
     database: OpenDatabase,
     destination: Destination,
     sender: ChunkSender,
-    /// Set for an export to a member, to keep the log entries that follow it.
-    hold: Option<Hold>,
+    storage: StorageHandle,
     damage: damage::Reporter,
     _permit: OwnedSemaphorePermit,
     _memory: Reservation,
@@ -248,16 +253,15 @@ impl Task {
                 return;
             }
         };
-        let form = measured.form;
+        let (form, bytes) = (measured.form, measured.bytes);
         if opened.send(Ok(measured)).is_err() {
             // The requester has gone.
             return;
         }
-        match self.stream(form) {
+        match self.stream(form, bytes) {
             Ok(()) => {
-                if self.sender.blocking_finish().is_ok() {
-                    self.hold.into_iter().for_each(Hold::complete);
-                }
+                // This fails only if the receiver has gone.
+                let _ = self.sender.blocking_finish();
                 self.database
                     .metrics
                     .disk_backend_snapshot_duration_seconds
@@ -306,8 +310,12 @@ impl Task {
         Ok((bytes, Form::Records(omitted)))
     }
 
-    fn stream(&self, form: Form) -> Result<(), Error> {
-        let (state, mut output) = (&self.database.pinned, ToChunks(&self.sender));
+    fn stream(&self, form: Form, bytes: u64) -> Result<(), Error> {
+        let (state, progress) =
+            (&self.database.pinned, ProgressLog::new("sending the database", bytes));
+        // A member that waits for its database is more urgent than the latency of writes.
+        let throttle = (!matches!(self.destination, Destination::Member(_))).then(Throttle::new);
+        let mut output = ToChunks { task: self, progress, throttle };
         match form {
             Form::Bbolt(recipient, layout) => {
                 let mut writer = Writer::streaming(output, layout)?;
@@ -324,12 +332,24 @@ impl Task {
     }
 }
 
-struct ToChunks<'a>(&'a ChunkSender);
+struct ToChunks<'a> {
+    task: &'a Task,
+    progress: ProgressLog,
+    throttle: Option<Throttle>,
+}
 
 impl Write for ToChunks<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = &bytes[..bytes.len().min(PIECE_BYTES_MAX)];
-        self.0.blocking_send(Bytes::copy_from_slice(piece))?;
+        if let Some(throttle) = &mut self.throttle {
+            throttle.pause(|| self.task.storage.last_apply());
+        }
+        let sending = Instant::now();
+        self.task.sender.blocking_send(Bytes::copy_from_slice(piece))?;
+        if let Some(throttle) = &mut self.throttle {
+            throttle.exclude(sending.elapsed());
+        }
+        self.progress.add(piece.len() as u64);
         Ok(piece.len())
     }
 

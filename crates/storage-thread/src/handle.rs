@@ -9,11 +9,10 @@ use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
 use retcd_replica::DiskProblem;
-use retcd_state_machine::ReadError;
+use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::mvcc::HashKv;
 use retcd_storage::backend::{LmdbBackend, Pinned, PinnedFile};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::disk_space::DiskSpace;
 use crate::exports::Exports;
@@ -42,8 +41,8 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, RpcError>>;
 
 pub(crate) enum Request {
     Flush,
-    Hash(Reply<Result<u32, Failure>>),
-    HashKv(i64, Reply<Result<HashKv, ReadError>>),
+    /// Flushes, and replies with the state and with false if the disk is full.
+    FlushForHash(Reply<(Reader, bool)>),
     Defragment(Reply<()>),
     Pin(Reply<Result<Pinned, Failure>>),
     PinFile(Reply<Result<PinnedFile, Failure>>),
@@ -76,6 +75,10 @@ pub struct StorageHandle {
     logged_index: Arc<AtomicU64>,
     /// The revision of the last compaction whose records are removed.
     compacted: watch::Receiver<i64>,
+    /// See [`keep_log_after`](Self::keep_log_after).
+    needed_index: Arc<Mutex<Option<u64>>>,
+    pub(crate) running_hashes: Arc<Semaphore>,
+    pub(crate) waiting_hashes: Arc<Semaphore>,
     exports: Exports,
     disk_space: Arc<DiskSpace>,
     memory: Arc<MemoryBudget>,
@@ -109,12 +112,17 @@ impl StorageHandle {
         }
     }
 
-    pub async fn hash(&self) -> Result<Result<u32, Failure>, RpcError> {
-        self.request(Request::Hash).await
+    pub(crate) fn last_apply(&self) -> Instant {
+        *self.last_apply.lock()
     }
 
-    pub async fn hash_kv(&self, revision: i64) -> Result<Result<HashKv, ReadError>, RpcError> {
-        self.request(|reply| Request::HashKv(revision, reply)).await
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Acquire)
+    }
+
+    /// Sets the entry after which a member that is catching up needs the WAL.
+    pub fn keep_log_after(&self, index: Option<u64>) {
+        *self.needed_index.lock() = index;
     }
 
     pub async fn defragment(&self) -> Result<Result<(), Failure>, RpcError> {
@@ -175,8 +183,7 @@ impl StorageHandle {
     }
 
     /// The running exports.
-    #[inline]
-    pub fn exports(&self) -> &Exports {
+    pub(crate) fn exports(&self) -> &Exports {
         &self.exports
     }
 
@@ -210,21 +217,28 @@ impl StorageHandle {
             .map_err(|_| RpcError::Stopped)
     }
 
-    async fn request<T>(
+    pub(crate) async fn request<T>(
         &self,
         with_reply: impl FnOnce(Reply<T>) -> Request,
     ) -> Result<T, RpcError> {
         self.check_stall()?;
-        let (reply, mut answer) = oneshot::channel();
+        let (reply, answer) = oneshot::channel();
         self.requests.try_send(with_reply(reply)).map_err(|error| match error {
-            TrySendError::Full(_) => {
-                RpcError::other(Code::ResourceExhausted, "too many requests wait for the disk")
-            }
+            TrySendError::Full(_) => too_many_requests(),
             TrySendError::Disconnected(_) => RpcError::Stopped,
         })?;
+        self.unless_stalled(answer).await?
+    }
+
+    /// Waits for a result from another thread, as long as no commit hangs.
+    pub(crate) async fn unless_stalled<T, Closed>(
+        &self,
+        result: impl Future<Output = Result<T, Closed>>,
+    ) -> Result<T, RpcError> {
+        let mut result = std::pin::pin!(result);
         loop {
-            if let Ok(answer) = tokio::time::timeout(STALL_POLL, &mut answer).await {
-                return answer.map_err(|_| RpcError::Stopped)?;
+            if let Ok(result) = tokio::time::timeout(STALL_POLL, &mut result).await {
+                return result.map_err(|_| RpcError::Stopped);
             }
             self.check_stall()?;
         }
@@ -252,6 +266,10 @@ impl StorageHandle {
     }
 }
 
+pub(crate) fn too_many_requests() -> RpcError {
+    RpcError::other(Code::ResourceExhausted, "too many requests wait for the disk")
+}
+
 /// The storage thread's end of the channel.
 pub struct StorageRequests {
     pub(crate) requests: Receiver<Request>,
@@ -262,7 +280,7 @@ pub struct StorageRequests {
     pub(crate) last_commit: Arc<Mutex<LastCommit>>,
     pub(crate) logged_index: Arc<AtomicU64>,
     pub(crate) compacted: watch::Sender<i64>,
-    pub(crate) exports: Exports,
+    pub(crate) needed_index: Arc<Mutex<Option<u64>>>,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) memory: Arc<MemoryBudget>,
 }
@@ -291,11 +309,14 @@ pub fn channel(
         last_commit: last_commit.clone(),
         logged_index: logged_index.clone(),
         compacted,
+        needed_index: Arc::default(),
+        running_hashes: Arc::new(Semaphore::new(1)),
+        waiting_hashes: Arc::new(Semaphore::new(REQUESTS_MAX)),
         exports: Exports::default(),
         disk_space: disk_space.clone(),
         memory: memory.clone(),
     };
-    let (compacted, exports) = (compacted_sender, handle.exports.clone());
+    let (compacted, needed_index) = (compacted_sender, handle.needed_index.clone());
     (
         handle,
         StorageRequests {
@@ -307,7 +328,7 @@ pub fn channel(
             last_commit,
             logged_index,
             compacted,
-            exports,
+            needed_index,
             disk_space,
             memory,
         },

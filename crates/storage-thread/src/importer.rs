@@ -13,6 +13,7 @@ use retcd_storage::backend::stream::is_stream;
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::{KeyId, Keys, ScratchFile};
+use retcd_storage::progress_log::ProgressLog;
 use retcd_telemetry::metrics::Metrics;
 
 use crate::error::Error;
@@ -120,6 +121,9 @@ impl Importer {
         self.received.check_free_space(bytes)?;
         let pieces =
             std::iter::from_fn(|| chunks.blocking_next().map_err(Error::Interrupted).transpose());
+        let mut progress = ProgressLog::new("receiving the database", bytes);
+        let pieces =
+            pieces.inspect(|piece| progress.add(piece.as_ref().map_or(0, Bytes::len) as u64));
         let mut pieces =
             pieces.filter(|piece| !piece.as_ref().is_ok_and(Bytes::is_empty)).peekable();
         let sync_took = if matches!(pieces.peek(), Some(Ok(first)) if is_stream(first)) {

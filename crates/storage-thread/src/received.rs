@@ -20,6 +20,7 @@ use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::{Layout, is_bbolt, is_lmdb};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs, start_writeback};
+use retcd_storage::progress_log::ProgressLog;
 
 use crate::error::Error;
 
@@ -99,7 +100,8 @@ impl Received {
         let name = Temporary { path, dir: self.dir.clone(), is_kept: false };
         let len = file.metadata().map_err(Error::io("inspect", name.path()))?.len();
         self.check_free_space(bytes.saturating_sub(len))?;
-        Ok(Part { name, file, len })
+        let progress = ProgressLog::new("fetching the database", bytes.saturating_sub(len));
+        Ok(Part { name, file, len, progress })
     }
 
     /// Removes partial downloads: all, or only those not written for [`PART_AGE_MAX`].
@@ -263,6 +265,7 @@ pub(crate) struct Part {
     name: Temporary,
     file: File,
     pub(crate) len: u64,
+    progress: ProgressLog,
 }
 
 impl Part {
@@ -277,6 +280,7 @@ impl Part {
                     self.file.write_all(&piece).map_err(Error::io("write", self.name.path()))?;
                     start_writeback(&self.file, self.len, piece.len() as u64);
                     self.len += piece.len() as u64;
+                    self.progress.add(piece.len() as u64);
                 }
                 Ok(None) => break,
                 Err(error) => {

@@ -1,13 +1,11 @@
 //! [`StorageLoop`]: the storage thread's loop of flushes, compaction, cache eviction, Raft snapshots and requests.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use retcd_api::error::{Code, RpcError};
 use retcd_api::{raftpb, walpb};
 use retcd_config::logging;
 use retcd_http_server::memory_budget::Use;
@@ -32,9 +30,10 @@ use crate::file_check::FileCheck;
 use crate::flush_policy::FlushPolicy;
 use crate::handle::{Install, LastCommit, Request, StorageRequests};
 use crate::importer::Importer;
-use crate::log_retention;
+use crate::log_retention::{segments_for_catch_up, segments_kept};
 use crate::rekeying::{Need, Rekeying};
 use crate::slow_readers::SlowReaders;
+use crate::throttle;
 
 /// How old the known size of the database may be when a caller asks for it.
 const SIZE_AGE_MAX: Duration = Duration::from_millis(100);
@@ -204,15 +203,9 @@ impl StorageLoop {
             }
             match request {
                 Ok(Request::Flush) | Err(RecvTimeoutError::Timeout) => {}
-                Ok(Request::Hash(reply)) => {
+                Ok(Request::FlushForHash(reply)) => {
                     let is_written = self.flush()?;
-                    let _ =
-                        reply.send(if is_written { Ok(self.reader.hash()) } else { disk_full() });
-                }
-                Ok(Request::HashKv(revision, reply)) => {
-                    self.flush()?;
-                    let _ = reply.send(Ok(self.reader.hash_kv(revision)));
-                    self.trim();
+                    let _ = reply.send(Ok((self.reader.clone(), is_written)));
                 }
                 Ok(Request::Defragment(reply)) => {
                     let running = match self.defragmentation.take() {
@@ -255,10 +248,10 @@ impl StorageLoop {
 
     /// How long to wait for a request before the next task is due.
     fn until_next_task(&self) -> Duration {
-        if self.defragmentation.is_some() {
-            return Duration::ZERO;
-        }
         let flush = self.flush_after.saturating_sub(self.last_flush.elapsed());
+        if let Some(running) = &self.defragmentation {
+            return flush.min(running.due.saturating_duration_since(Instant::now()));
+        }
         let flush = self.rekeying.until_due().map_or(flush, |due| due.min(flush));
         let flush = flush.min(self.file_check.until_due());
         if self.is_warming {
@@ -423,7 +416,7 @@ impl StorageLoop {
                 if self.slow_readers.are_overdue(progress_bytes, needs_space, started) {
                     tracing::warn!(
                         waited = %logging::took(began.elapsed()),
-                        "compaction continues without waiting for clients that are still reading large responses"
+                        "compaction continues without waiting for hashes and for clients that are still reading large responses"
                     );
                     self.reader.break_holds();
                 }
@@ -523,6 +516,7 @@ impl StorageLoop {
         let interval = match (is_short, self.settings.log_bytes.is_some()) {
             (true, _) => SHORTAGE_PURGE_INTERVAL,
             (false, true) => EAGER_PURGE_INTERVAL,
+            (false, false) if retcd_failpoints::has_small_log() => EAGER_PURGE_INTERVAL,
             (false, false) => PURGE_INTERVAL,
         };
         if self.purged.is_some_and(|purged| purged.elapsed() < interval) {
@@ -538,9 +532,10 @@ impl StorageLoop {
             .map_err(|error| error.to_string())
             .and_then(|_| {
                 let dir = self.data_dir.layout().wal_dir();
+                let (fs, needed) = (&*self.fs, *self.requests.needed_index.lock());
                 let files_max = match self.settings.log_bytes {
-                    Some(bytes) => log_retention::segments_kept(&dir, bytes),
-                    None => self.segments_kept(&dir),
+                    Some(bytes) => segments_kept(&dir, bytes),
+                    None => segments_for_catch_up(fs, &dir, self.settings.wal_files_max, needed),
                 };
                 wal::purge(&*self.fs, &dir, limit(files_max))
                     .map(drop)
@@ -560,16 +555,6 @@ impl StorageLoop {
             self.snapshot()?;
         }
         Ok(())
-    }
-
-    /// The number of log segments to keep; 0 keeps all. A member that receives the database gets
-    /// the following entries from these files.
-    fn segments_kept(&self, dir: &Path) -> usize {
-        match (self.settings.wal_files_max, self.requests.exports.lowest_index()) {
-            (0, _) => 0,
-            (files_max, None) => files_max,
-            (files_max, Some(index)) => files_max.max(wal::segments_after(&*self.fs, dir, index)),
-        }
     }
 
     fn rekey(&mut self) -> Result<(), Failure> {
@@ -597,11 +582,16 @@ impl StorageLoop {
     }
 
     fn defragment_step(&mut self) -> Result<(), Failure> {
-        if self.defragmentation.is_none() {
+        let began = Instant::now();
+        let Some(running) = self.defragmentation.as_mut().filter(|it| it.due <= began) else {
             return Ok(());
-        }
+        };
         let error = match self.database.backend.defragment_step() {
-            Ok(None) => return Ok(()),
+            Ok(None) => {
+                let since_apply = self.requests.last_apply.lock().elapsed();
+                running.due = Instant::now() + throttle::pause_after(began.elapsed(), since_apply);
+                return Ok(());
+            }
             Ok(Some(_)) => None,
             Err(error) => Some(error),
         };
@@ -690,10 +680,4 @@ impl DatabaseEnvironment for Database {
         self.metrics.snapshot_saved(times.encode, times.sync, times.total);
         (self.note_snapshot)(record);
     }
-}
-
-/// The error for a request that needs a complete flush while the disk is full.
-fn disk_full<T>() -> Result<T, RpcError> {
-    let text = "etcdserver: no room in the database file for the newest changes";
-    Err(RpcError::other(Code::ResourceExhausted, text))
 }

@@ -17,6 +17,7 @@ pub mod directories;
 pub mod encryption;
 pub mod fs;
 pub mod new_data_dir;
+pub mod progress_log;
 pub mod snapshot;
 mod sys;
 pub mod wal;

@@ -44,8 +44,6 @@ use crate::environment::{
 const CATCH_UP_ENTRIES: u64 = 20;
 /// Applied entries between two snapshots of the log.
 const SNAPSHOT_ENTRIES: u64 = 30;
-/// Steps for which the log is kept for a member to which a database was sent.
-const EXPORT_STEPS: u64 = 300;
 /// Between one and two steps.
 const BORDERLINE_SYNC: Duration = Duration::from_millis(15);
 
@@ -130,8 +128,8 @@ pub(crate) struct Local {
     calls: Calls,
     /// Until the next post.
     replies: Vec<(u64, Reply)>,
-    /// States that were sent to members, and until when the log behind them is kept.
-    exports: Vec<(u64, u64)>,
+    /// The storage thread waits while a received database is installed.
+    is_installing: bool,
     /// Saved snapshots whose records the commit loop has to write.
     saved: Vec<walpb::Snapshot>,
     /// The database may get the entries up to this one.
@@ -361,7 +359,7 @@ impl Process {
                 renewals: Renewals::default(),
                 calls: Calls::new(),
                 replies: Vec::new(),
-                exports: Vec::new(),
+                is_installing: false,
                 saved: Vec::new(),
                 logged_index: reader.applied_index(),
                 installed: None,
@@ -611,7 +609,8 @@ impl Process {
         disk: &mut Disk,
         environment: &mut Environment,
     ) -> Result<(), Failure> {
-        if self.committed_at > environment.now || self.local.hung_disk == Some(HungDisk::Database) {
+        let hangs = self.local.hung_disk == Some(HungDisk::Database);
+        if self.committed_at > environment.now || hangs || self.local.is_installing {
             return Ok(());
         }
         let Process { writer, local, reader, replica, .. } = self;
@@ -634,6 +633,8 @@ impl Process {
                 database.disk.purge(database.local.flags.segments_kept);
                 replica.raft().note_log_start(database.disk.log_start());
             }
+            // Half of the processes lack the space to keep the log for other members.
+            7 if self.incarnation.is_multiple_of(2) && replica.raft().needed_index().is_some() => {}
             7 => database.disk.purge(1),
             8 if environment.plan.protects && environment.rng.one_in(10) => {
                 database.disk.encryption.change_key();
@@ -657,18 +658,15 @@ impl Process {
         message: Message,
         disk: &mut Disk,
     ) -> Result<Option<(Message, Arc<MemoryBackend>)>, Failure> {
+        if self.local.is_installing {
+            return Ok(None);
+        }
         let database = &mut Database { disk, local: &mut self.local };
         // Without room for the newest changes it is the state before them.
         self.writer.flush(database)?;
         let Some(snapshot) = database.durable_snapshot()? else { return Ok(None) };
         let Ok(message) = with_snapshot(message, self.id, snapshot) else { return Ok(None) };
         Ok(Some((message, Arc::new(disk.database().copy()))))
-    }
-
-    /// Keeps the entries after Raft's snapshot message for a while: its receiver needs them next.
-    pub(crate) fn keep_log_for(&mut self, message: &Message, now: u64) {
-        let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
-        self.local.exports.extend(metadata.map(|metadata| (metadata.index, now + EXPORT_STEPS)));
     }
 }
 

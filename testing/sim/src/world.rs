@@ -355,9 +355,9 @@ impl World {
             return false;
         };
         let environment = &mut self.environment;
-        let leader = self.members.get_mut(&leader).and_then(|member| member.process.as_mut());
-        let Some(leader) = leader else { return false };
-        leader.keep_log_for(message, environment.now);
+        if self.members.get(&leader).is_none_or(|member| member.process.is_none()) {
+            return false;
+        }
         self.databases_sent += 1;
         self.network.send(environment.now, &mut environment.rng, &packet)
     }

@@ -1895,6 +1895,8 @@ pub enum ConditionCode {
     CertificateInvalid = 22,
     /// The data exceeds the quota of a member, but the NOSPACE alarm is avoided.
     QuotaExceeded = 23,
+    /// The leader could not keep its log for a member, which therefore needs another snapshot.
+    CatchUpFailing = 24,
 }
 impl ConditionCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1927,6 +1929,7 @@ impl ConditionCode {
             Self::CertificateExpiring => "CERTIFICATE_EXPIRING",
             Self::CertificateInvalid => "CERTIFICATE_INVALID",
             Self::QuotaExceeded => "QUOTA_EXCEEDED",
+            Self::CatchUpFailing => "CATCH_UP_FAILING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1956,6 +1959,7 @@ impl ConditionCode {
             "CERTIFICATE_EXPIRING" => Some(Self::CertificateExpiring),
             "CERTIFICATE_INVALID" => Some(Self::CertificateInvalid),
             "QUOTA_EXCEEDED" => Some(Self::QuotaExceeded),
+            "CATCH_UP_FAILING" => Some(Self::CatchUpFailing),
             _ => None,
         }
     }

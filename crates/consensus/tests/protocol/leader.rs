@@ -6,7 +6,7 @@ use retcd_api::raftpb::{ConfChange, ConfState, Entry, EntryType, Message, Messag
 use retcd_consensus::{Audience, Config, InitialState, Memory, Node, Refusal};
 
 /// Member 1, which leads in term 1 and has committed its first entry.
-fn leader() -> Node {
+pub(crate) fn leader() -> Node {
     let conf_state = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
     let initial = InitialState { conf_state, ..InitialState::default() };
     let mut node = Node::new(&Config::new(1, 1), initial).unwrap();
@@ -24,7 +24,7 @@ fn leader() -> Node {
 }
 
 /// Member 2, which has the first entry of that leader.
-fn follower() -> Node {
+pub(crate) fn follower() -> Node {
     let conf_state = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
     let initial = InitialState { conf_state, ..InitialState::default() };
     let mut node = Node::new(&Config::new(2, 1), initial).unwrap();
@@ -35,7 +35,7 @@ fn follower() -> Node {
     node
 }
 
-fn answer(r#type: MessageType, from: u64, term: u64) -> Message {
+pub(crate) fn answer(r#type: MessageType, from: u64, term: u64) -> Message {
     Message { r#type: r#type as i32, from, to: 1, term, ..Message::default() }
 }
 
@@ -47,7 +47,7 @@ fn confirm(node: &mut Node, index: u64) {
 }
 
 /// Writes and applies everything. Returns the messages.
-fn work(node: &mut Node) -> Vec<Message> {
+pub(crate) fn work(node: &mut Node) -> Vec<Message> {
     let mut messages = Vec::new();
     while node.has_output() {
         let output = node.take_output();

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod catch_up;
 mod cluster;
 mod follower;
 mod leader;

@@ -12,7 +12,7 @@ use retcd_state_machine::backend::Failure;
 use retcd_state_machine::{Applied, LongEntry, StateMachine};
 
 use super::{CommitLoop, Proposed, Waiters};
-use crate::environment::CommitEnvironment;
+use crate::environment::{CommitEnvironment, Install};
 use crate::requests::{LATENCY_MAX, Proposal, fitting_count};
 
 /// Applied bytes that are not in the database yet, at which a flush is requested early.
@@ -45,6 +45,8 @@ pub struct Apply<R> {
     before: (i64, i64, u64),
     results: Vec<Applied>,
     has_memory_for_long_entry: bool,
+    /// Runs instead of the entries.
+    install: Option<Install>,
 }
 
 impl<R> Apply<R> {
@@ -53,6 +55,10 @@ impl<R> Apply<R> {
     /// # Errors
     /// As [`CommitLoop::turn`].
     pub fn run(&mut self, long_entry: LongEntry) -> Result<(), Failure> {
+        if let Some(install) = self.install.take() {
+            assert_eq!(long_entry, LongEntry::Apply, "an installation takes long");
+            return install(&mut self.machine);
+        }
         let long_entry = if self.has_memory_for_long_entry { long_entry } else { LongEntry::Leave };
         let Apply { machine, entries, waiters, began, results, .. } = self;
         let is_awaited = |id| waiters.contains_key(&id);
@@ -71,9 +77,14 @@ impl<R: Copy + Ord> CommitLoop<R> {
     pub fn has_to_apply(&self) -> bool {
         let ApplyLimit { bytes, long_entry_bytes, is_next_long } = self.apply_limit;
         let limit = if is_next_long { long_entry_bytes } else { bytes };
-        !self.committed.is_empty()
-            && !self.is_applying()
-            && self.replica.reader.unwritten_bytes() < limit
+        let has_entries =
+            !self.committed.is_empty() && self.replica.reader.unwritten_bytes() < limit;
+        !self.is_applying() && (has_entries || self.has_to_install())
+    }
+
+    /// Whether the next apply installs a received database, which needs [`LongEntry::Apply`].
+    pub fn has_to_install(&self) -> bool {
+        self.received.is_some()
     }
 
     /// Updates the [`ApplyLimit`]. There is none while a flush may depend on further applies.
@@ -92,7 +103,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
     /// The next slice of committed entries, if any: to be [run](Apply::run), and then [ended](Self::end_apply).
     pub fn begin_apply(
         &mut self,
-        environment: &impl CommitEnvironment<ReplyTo = R>,
+        environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Option<Apply<R>> {
         let has_to_apply = self.has_to_apply();
         let machine = self.machine.take_if(|_| has_to_apply)?;
@@ -101,6 +112,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         self.applying_count = self.waiters.len();
         let reader = &self.replica.reader;
         Some(Apply {
+            install: self.begin_install(environment),
             machine,
             entries: mem::take(&mut self.committed),
             waiters: mem::take(&mut self.waiters),
@@ -121,7 +133,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Result<(), Failure> {
         let Apply { mut machine, mut entries, waiters, began, before, mut results, .. } = apply;
-        self.apply_limit.is_next_long = results.is_empty();
+        self.apply_limit.is_next_long = results.is_empty() && !self.has_to_install();
         let newer = mem::replace(&mut self.waiters, waiters);
         self.waiters.extend(newer);
         self.applying_count = 0;
@@ -134,6 +146,11 @@ impl<R: Copy + Ord> CommitLoop<R> {
         entries.drain(..results.len());
         entries.append(&mut self.committed);
         self.committed = entries;
+        if self.has_to_install() {
+            self.machine = Some(machine);
+            self.end_install(environment);
+            return Ok(());
+        }
         self.answer_applied(&mut machine, &mut results, began, environment)?;
         self.applied_index = machine.applied_index();
         (self.machine, self.results) = (Some(machine), results);

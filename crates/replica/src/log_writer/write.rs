@@ -70,7 +70,7 @@ struct Report {
 pub(crate) enum Ended {
     /// Nothing new is durable: the disk is full, or an earlier write is still running.
     Pending,
-    /// The write succeeded. If it included a received snapshot, that snapshot's database must be installed now.
+    /// The write succeeded. If it included a received snapshot, that snapshot's database is to be installed.
     Written(Option<walpb::Snapshot>),
 }
 
@@ -89,7 +89,7 @@ impl LogWriter {
         self.slow_syncs.is_slow()
     }
 
-    /// Whether the next write is offloaded. The driver itself retries on a full disk, and installs a received snapshot.
+    /// Whether the next write is offloaded. The driver itself retries on a full disk, and writes a received snapshot.
     pub(crate) fn offloads(&self) -> bool {
         let has_snapshot = self.queued.first().is_some_and(|it| it.persist.snapshot.is_some());
         self.has_slow_syncs() && !self.is_full && !has_snapshot

@@ -118,9 +118,9 @@ pub(super) async fn fetch(
     member: &Member,
     revision: i64,
 ) -> Result<HashAnswer, client::Error> {
-    // A hash is expensive, so the next URL is tried only after a whole request timeout.
+    // A hash is expensive, so the next URL is tried only after a whole timeout.
     let urls = u32::try_from(member.peer_urls.len()).unwrap_or(u32::MAX);
-    let limit = node.local.request_timeout().saturating_mul(urls);
+    let limit = node.database.hash_timeout().saturating_mul(urls);
     node.membership.client_of(member).ask(limit, |client| client.hash_kv(revision)).await
 }
 

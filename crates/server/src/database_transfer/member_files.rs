@@ -1,6 +1,6 @@
 //! [`MemberFiles`]: this member's roles in the transfer of an LMDB file between members.
 //!
-//! As the leader it names sources and keeps its log; as a source it pins its file and reads from it; as the receiver it saves the
+//! As the leader it names sources; as a source it pins its file and reads from it; as the receiver it saves the
 //! file ([`Importer`]). The transport has the protocol.
 
 use std::cmp::Reverse;
@@ -22,7 +22,7 @@ use retcd_state_machine::backend::Failure;
 use retcd_state_machine::schema::{Bucket, is_kept_by_arbiter};
 use retcd_storage::backend::{Format, Pinned, PinnedFile};
 use retcd_storage::encryption::KeyId;
-use retcd_storage_thread::{Hold, Importer, snapshot_of};
+use retcd_storage_thread::{Importer, snapshot_of};
 
 use crate::node::Node;
 
@@ -176,9 +176,8 @@ impl DatabaseFiles for MemberFiles {
 
     fn lead(&self, message: &Message) -> Box<dyn Leadership> {
         let node = self.node.clone();
-        let hold = node.database.storage().exports().hold(snapshot_index(message));
         let (term, reader) = (message.term, self.reader.clone());
-        Box::new(Leader { id: node.channels.new_request_id(), term, node, reader, hold })
+        Box::new(Leader { id: node.channels.new_request_id(), term, node, reader })
     }
 
     fn open(&self, open: Open) -> BoxFuture<io::Result<Opened>> {
@@ -220,7 +219,6 @@ struct Leader {
     term: u64,
     node: Node,
     reader: Reader,
-    hold: Hold,
 }
 
 impl Leadership for Leader {
@@ -242,9 +240,5 @@ impl Leadership for Leader {
 
     fn is_held(&self) -> bool {
         self.node.status.leading_term() == Some(self.term)
-    }
-
-    fn complete(self: Box<Self>) {
-        self.hold.complete();
     }
 }

@@ -12,6 +12,7 @@ use retcd_telemetry::reminder::Reminder;
 use super::{Health, migration, restart};
 use crate::backup::BackupStatus;
 use crate::membership::admission;
+use crate::node::catch_up;
 
 /// Linearizable reads that take longer than this are reported as slow.
 const SLOW_READ: Duration = Duration::from_secs(2);
@@ -88,6 +89,9 @@ pub(crate) fn current(health: &Health) -> Vec<Condition> {
     for problem in health.quota.problems() {
         add(Code::QuotaExceeded, Some(&problem));
     }
+    for problem in node.status.outrun_members() {
+        add(Code::CatchUpFailing, Some(&problem));
+    }
     conditions.extend_from_slice(&health.expiry.lock().conditions);
     conditions.extend(health.reader.alarms().iter().map(condition::of_alarm));
     conditions
@@ -116,7 +120,8 @@ fn read_delay(health: &Health, has_log_stalled: bool) -> Option<(Code, String)> 
     } else if status.is_catching_up() && !has_log_stalled {
         let text =
             "this member lags behind the leader; linearizable reads wait until it has caught up";
-        (Code::Lagging, text.to_owned())
+        let pace = catch_up::describe_pace(&health.node);
+        (Code::Lagging, pace.map_or_else(|| text.to_owned(), |pace| format!("{text}; {pace}")))
     } else if has_leader && health.has_slow_reads.load(Ordering::Relaxed) {
         let text = format!(
             "linearizable reads take longer than {} s; the leader's responses or entries reach \

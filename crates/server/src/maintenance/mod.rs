@@ -6,3 +6,4 @@ pub(crate) mod auto_compaction;
 pub(crate) mod auto_defrag;
 pub(crate) mod key_rotation;
 pub(crate) mod quota;
+pub(crate) mod scrub;

@@ -1,9 +1,10 @@
-//! Sends lagging followers the entries that the leader has evicted from memory.
+//! Sends lagging followers the entries that the leader has evicted from memory, and keeps the WAL
+//! for them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use retcd_consensus::EvictedEntries;
+use retcd_consensus::{CatchUp, EvictedEntries};
 use retcd_state_machine::Reader;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
@@ -40,14 +41,21 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
         // An open reader would keep purged segments on the disk.
         readers.retain(|_, (_, used)| used.elapsed() < node.local.election_timeout());
         checked.retain(|_, at| at.elapsed() < node.local.request_timeout());
-        let all = node.replica.raft().evicted_entries();
+        let all = {
+            let raft = node.replica.raft();
+            node.database.storage().keep_log_after(raft.needed_index());
+            node.status.outrun.lock().retain(|member, _| raft.catch_up_of(*member).is_some());
+            raft.evicted_entries()
+        };
         if all.is_empty() {
             tokio::time::sleep(if readers.is_empty() { idle_poll } else { BUSY_POLL }).await;
         }
         for wanted @ EvictedEntries { member, first, last, term, .. } in all {
-            if !checked.contains_key(&member)
-                && may_exceed_quota(member, first <= compaction_index).await
-            {
+            // After a snapshot the member has no more history than if it had followed the leader.
+            let catch_up = node.replica.raft().catch_up_of(member);
+            let lacks_compaction =
+                first <= compaction_index && !catch_up.is_some_and(|it| it.has_snapshot);
+            if !checked.contains_key(&member) && may_exceed_quota(member, lacks_compaction).await {
                 node.replica.raft().compact_log(first);
                 continue;
             }
@@ -61,7 +69,12 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
                     readers.insert(member, (reader, Instant::now()));
                     continue;
                 }
-                Ok(None) => "the segment was purged; see --max-wals".to_owned(),
+                Ok(None) => {
+                    if let Some(catch_up) = catch_up.filter(|it| it.has_snapshot) {
+                        node.status.outrun.lock().insert(member, outrun(node, member, catch_up));
+                    }
+                    "the segment was purged; see --max-wals".to_owned()
+                }
                 Err(error) => error.to_string(),
             };
             tracing::warn!(
@@ -73,4 +86,43 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
             node.replica.raft().compact_log(first);
         }
     }
+}
+
+/// The status of a leader that could not keep the log for a member after its snapshot.
+fn outrun(node: &Node, member: u64, catch_up: CatchUp) -> String {
+    let committed = node.replica.committed().saturating_sub(catch_up.first_commit);
+    let per_second = |entries| per_second(node, entries, catch_up.ticks);
+    format!(
+        "member {member:x} cannot catch up, and needs another snapshot: it has received {} \
+         entries/s while the cluster has committed {} entries/s, and the leader's disk cannot keep \
+         more of the WAL; add disk space or reduce the writes",
+        per_second(catch_up.received_entries),
+        per_second(committed),
+    )
+}
+
+/// The status of a follower that lags, if its pace is known.
+pub(crate) fn describe_pace(node: &Node) -> Option<String> {
+    let pace = node.replica.raft().pace()?;
+    let per_second = |entries| per_second(node, entries, pace.ticks as u64);
+    let rates = format!(
+        "it applies {} entries/s while the cluster commits {} entries/s",
+        per_second(pace.applied),
+        per_second(pace.committed)
+    );
+    let behind = pace.behind;
+    Some(match pace.applied.checked_sub(pace.committed).filter(|gain| *gain > 0) {
+        Some(gain) => {
+            let seconds = behind.div_ceil(per_second(gain).max(1));
+            format!("{rates}, and will make up {behind} entries in about {seconds} s")
+        }
+        None => {
+            format!("it is {behind} entries behind, and cannot catch up at these rates: {rates}")
+        }
+    })
+}
+
+fn per_second(node: &Node, count: u64, ticks: u64) -> u64 {
+    let millis = node.local.settings.heartbeat_interval.as_millis() * u128::from(ticks);
+    u64::try_from(u128::from(count) * 1000 / millis.max(1)).unwrap_or(u64::MAX)
 }

@@ -2,19 +2,16 @@
 //! metrics and logs of writes.
 
 use std::borrow::Borrow;
-use std::sync::Arc;
 use std::time::Duration;
 
 use retcd_api::raftpb::{ConfState, Entry};
 use retcd_api::walpb;
 use retcd_backup::writer;
-use retcd_config::{IndexLimits, logging};
+use retcd_config::logging;
 use retcd_failpoints::hit;
 use retcd_http_server::memory_budget::Use;
-use retcd_replica::{Backlog, CommitEnvironment, LogWrite, Outcome, Proposal, Requests};
-use retcd_state_machine::backend::Failure;
-use retcd_state_machine::{Applied, StateMachine};
-use retcd_storage::backend::LmdbBackend;
+use retcd_replica::{Backlog, CommitEnvironment, Install, LogWrite, Outcome, Proposal, Requests};
+use retcd_state_machine::Applied;
 use retcd_storage::snapshot::SaveTimes;
 use retcd_telemetry::metrics::{Hop, request_id};
 
@@ -74,10 +71,6 @@ impl CommitEnvironment for ServerEnvironment<Node> {
         self.node.channels.mailboxes.iter().any(Mailbox::has_watchers)
     }
 
-    fn needed_index(&self) -> Option<u64> {
-        self.node.database.storage().exports().lowest_index()
-    }
-
     fn set_logged_index(&mut self, index: u64) {
         self.node.database.storage().set_logged_index(index);
     }
@@ -91,22 +84,20 @@ impl CommitEnvironment for ServerEnvironment<Node> {
         space.is_log_full() || space.is_database_short()
     }
 
-    fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
-        hit("applyBeforeOpenSnapshot");
-        *self.node.database.base_revision.lock() = None;
-        // The new index may be as large as the limit allows, so the old one must be small to stay.
-        let limits = IndexLimits::of(self.node.local.account().plan().limit_bytes);
-        let old_bytes = self.node.reader.index_bytes() + self.node.reader.cached_bytes() as u64;
-        let keeps_old = old_bytes <= limits.spare_bytes() / 2;
-        let install = |backend: Arc<LmdbBackend>| {
-            tracing::info!("applySnapshot: opened snapshot backend");
-            hit("applyAfterOpenSnapshot");
-            let state = backend.clone();
-            backend.skim(|| if keeps_old { machine.install(state) } else { machine.reload(state) })
-        };
-        self.node.database.storage().install(index, install)?;
-        *self.node.database.base_revision.lock() = Some(machine.reader().revision());
-        Ok(())
+    fn begin_install(&mut self, snapshot: &walpb::Snapshot) -> Install {
+        log_install("applying snapshot", self.node.reader.applied_index(), snapshot);
+        let (database, index) = (self.node.database.clone(), snapshot.index);
+        Box::new(move |machine| {
+            hit("applyBeforeOpenSnapshot");
+            *database.base_revision.lock() = None;
+            database.storage().install(index, |backend| {
+                tracing::info!("applySnapshot: opened snapshot backend");
+                hit("applyAfterOpenSnapshot");
+                backend.skim(|| machine.install(backend.clone()))
+            })?;
+            *database.base_revision.lock() = Some(machine.reader().revision());
+            Ok(())
+        })
     }
 
     fn set_log_full(&mut self, is_full: bool) {
@@ -199,18 +190,19 @@ impl CommitEnvironment for ServerEnvironment<Node> {
         self.node.local.metrics.snapshot_saved(times.encode, times.sync, times.total);
     }
 
-    fn installs(&mut self, applied: u64, snapshot: &walpb::Snapshot, is_done: bool) {
-        tracing::info!(
-            current_applied_index = applied,
-            incoming_leader_snapshot_index = snapshot.index,
-            incoming_leader_snapshot_term = snapshot.term,
-            "{}",
-            if is_done { "applied snapshot" } else { "applying snapshot" }
-        );
-        if is_done {
-            self.audit_state();
-            self.node.status.database_installed.notify_waiters();
-            self.node.membership.note_publication();
-        }
+    fn installed(&mut self, applied: u64, snapshot: &walpb::Snapshot) {
+        log_install("applied snapshot", applied, snapshot);
+        self.audit_state();
+        self.node.status.database_installed.notify_waiters();
+        self.node.membership.note_publication();
     }
+}
+
+fn log_install(message: &str, applied: u64, snapshot: &walpb::Snapshot) {
+    tracing::info!(
+        current_applied_index = applied,
+        incoming_leader_snapshot_index = snapshot.index,
+        incoming_leader_snapshot_term = snapshot.term,
+        "{message}"
+    );
 }

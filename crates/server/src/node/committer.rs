@@ -115,7 +115,7 @@ impl Committer {
         let long = if mode.applies_long_entries() { LongEntry::Apply } else { LongEntry::Leave };
         while commit.has_to_apply() {
             let must_wait = self.response_memory.must_wait(&self.node);
-            if must_wait && long == LongEntry::Leave {
+            if (must_wait || commit.has_to_install()) && long == LongEntry::Leave {
                 return Ok(Progress::Stalled);
             }
             let Some(mut apply) = commit.begin_apply(environment) else { break };

@@ -1,7 +1,7 @@
 //! [`Database`]: requests to the storage thread. A failed hash or defragmentation halts the member.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
@@ -16,6 +16,8 @@ pub(crate) struct Database {
     pub(super) failures: Arc<Failures>,
     pub(super) storage: StorageHandle,
     pub(super) base_revision: Mutex<Option<i64>>,
+    /// The duration of the last hash of the current revision.
+    pub(super) last_hash_took: Mutex<Duration>,
 }
 
 impl Database {
@@ -50,7 +52,19 @@ impl Database {
         &self,
         revision: i64,
     ) -> Result<retcd_state_machine::mvcc::HashKv, RpcError> {
-        self.storage.hash_kv(revision).await?.map_err(|error| self.failures.read_error(error))
+        let began = Instant::now();
+        let hash = self.storage.hash_kv(revision).await?;
+        if revision == 0 {
+            *self.last_hash_took.lock() = began.elapsed();
+        }
+        hash.map_err(|error| self.failures.read_error(error))
+    }
+
+    /// How long another member may take for a hash. It reports no progress, but has the same data.
+    pub(crate) fn hash_timeout(&self) -> Duration {
+        /// etcd is several times slower with small keys, and so is a member with a cold cache.
+        const FACTOR: u32 = 10;
+        self.local.request_timeout() + FACTOR * *self.last_hash_took.lock()
     }
 
     pub(crate) async fn defragment(&self) -> Result<(), RpcError> {

@@ -105,6 +105,7 @@ impl Node {
             local: local.clone(),
             failures: failures.clone(),
             storage,
+            last_hash_took: Mutex::default(),
             base_revision: Mutex::new(Some(reader.revision())),
         });
         let disk_reads = Arc::new(DiskReads::new(
@@ -130,6 +131,7 @@ impl Node {
             leader_checks: channels.mailboxes.iter().map(|_| Notify::new()).collect(),
             term_began: Notify::new(),
             database_installed: Notify::new(),
+            outrun: Mutex::default(),
         });
         let proposer = Arc::new(Proposer {
             local: local.clone(),

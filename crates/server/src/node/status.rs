@@ -1,9 +1,11 @@
 //! [`Status`]: the leader, the term and this member's role.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_backup::Logged;
 use retcd_replica::Replica;
@@ -37,6 +39,8 @@ pub(crate) struct Status {
     pub(super) term_began: Notify,
     /// A database of another member has replaced the state.
     pub(super) database_installed: Notify,
+    /// Why members cannot catch up with this leader, by their IDs.
+    pub(super) outrun: Mutex<BTreeMap<u64, String>>,
 }
 
 impl Status {
@@ -108,6 +112,11 @@ impl Status {
         let receiving = &self.local.metrics.network_snapshot_receive_inflights_total;
         self.replica.raft().lag().is_some()
             || receiving.get([&format!("{leader:x}")]).is_some_and(|count| count.get() > 0.0)
+    }
+
+    /// Why members cannot catch up with this leader.
+    pub(crate) fn outrun_members(&self) -> Vec<String> {
+        self.outrun.lock().values().cloned().collect()
     }
 
     /// The term at `index` in Raft's log, with the entry if it is still in memory.

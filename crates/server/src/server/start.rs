@@ -174,7 +174,7 @@ impl Member {
 
         let settings = commit_loop::Settings {
             catch_up_entries: profile.catch_up_entries,
-            catch_up_bytes: 16 << 20,
+            catch_up_bytes: if retcd_failpoints::has_small_log() { 64 << 10 } else { 16 << 20 },
             request_timeout: config.request_timeout(),
             sync: retcd_replica::SyncSettings {
                 is_unsynced: config.unsafe_no_fsync,

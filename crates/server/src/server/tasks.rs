@@ -14,7 +14,7 @@ use self::Members::{All, Arbiter, NotShadow, Shadow, WithKeys};
 use super::Member;
 use crate::corruption::{compactions, own_data, periodic};
 use crate::health::{certificates, conditions, migration, restart};
-use crate::maintenance::{alarms, auto_compaction, auto_defrag, key_rotation};
+use crate::maintenance::{alarms, auto_compaction, auto_defrag, key_rotation, scrub};
 use crate::membership::{admission, list_repair, publish, self_repair, versions};
 use crate::node::{LocalMember, arbiter, catch_up, history_mark, memory_account, ticks};
 use crate::services::lease::expiry;
@@ -55,6 +55,7 @@ const TASKS: &[Task] = &[
     task(NotShadow, |s| periodic::check(&s.node, &s.reader, &s.config).boxed()),
     task(NotShadow, |s| compactions::check(&s.node, &s.reader, &s.config).boxed()),
     task(WithKeys, |s| own_data::check_on_alarm(&s.node, &s.reader).boxed()),
+    task(All, |s| scrub::run(&s.node, &s.reader).boxed()),
     // Health and load.
     task(All, |s| memory_account::run(&s.node).boxed()),
     task(All, |s| conditions::log(&s.health).boxed()),

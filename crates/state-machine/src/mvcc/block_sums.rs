@@ -18,7 +18,7 @@
 
 use super::Revision;
 use super::crc::Sum;
-use super::hash::StoredRecord;
+use super::stored_record::StoredRecord;
 
 /// The largest block. A smaller one takes more memory, a larger one more time when one of its records is dropped.
 pub(super) const BLOCK_RECORDS: u32 = 128;
@@ -66,7 +66,7 @@ impl BlockSums {
     }
 
     /// Adds a record above all others.
-    pub(crate) fn push(&mut self, record: &StoredRecord) {
+    pub(super) fn push(&mut self, record: &StoredRecord) {
         if self
             .open
             .is_some_and(|(_, sum)| sum.records >= BLOCK_RECORDS || sum.bytes >= BLOCK_BYTES)
@@ -120,7 +120,7 @@ impl BlockSums {
     }
 
     /// Replaces the content of a block by the records that are left of it.
-    pub(crate) fn replace(&mut self, block: usize, records: &[StoredRecord]) {
+    pub(super) fn replace(&mut self, block: usize, records: &[StoredRecord]) {
         let block = &mut self.blocks[block];
         *block = Block::new(block.first, &RunningSum::of(records));
     }
@@ -186,7 +186,7 @@ pub(crate) struct RunningSum {
 }
 
 impl RunningSum {
-    pub(crate) fn of(records: &[StoredRecord]) -> Self {
+    pub(super) fn of(records: &[StoredRecord]) -> Self {
         let mut sum = RunningSum::default();
         for record in records {
             sum.add(record);
@@ -198,9 +198,9 @@ impl RunningSum {
         self.bytes == 0
     }
 
-    pub(crate) fn add(&mut self, record: &StoredRecord) {
-        self.crc = record.append_to(self.crc);
-        self.bytes += (record.record_key().as_bytes().len() + record.kv.len()) as u64;
+    pub(super) fn add(&mut self, record: &StoredRecord) {
+        self.crc = record.sum.append_to(self.crc);
+        self.bytes += (record.record_key().as_bytes().len() + record.len) as u64;
         self.records = self.records.saturating_add(1);
     }
 
@@ -212,16 +212,15 @@ impl RunningSum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mvcc::index::Version;
     use crate::mvcc::runs::Runs;
 
     fn record(main: i64, len: usize) -> StoredRecord {
         let kv = vec![main.to_le_bytes()[0]; len];
-        StoredRecord { version: Version::new(Revision::new(main, 0), false, len), kv }
+        StoredRecord::new(Revision::new(main, 0), false, &kv, None)
     }
 
     fn crc(records: &[StoredRecord]) -> u32 {
-        records.iter().fold(7, |crc, record| record.append_to(crc))
+        records.iter().fold(7, |crc, record| record.sum.append_to(crc))
     }
 
     #[test]

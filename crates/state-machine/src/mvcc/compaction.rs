@@ -21,14 +21,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::block_sums::{BlockSums, Part};
-use super::hash::{
-    HashKv, Hashes, SLICE_BYTES, StoredRecord, end_of, stored_records, stored_records_before,
-};
+use super::hash::{HashKv, Hashes};
 use super::index::{Dropped, Version};
 use super::runs::{Parts, Runs};
+use super::stored_record::{SLICE_BYTES, StoredRecord, bytes_of, end_of, read_slice};
 use super::{KeyValue, RecordKey, Revision};
 use crate::backend::{Backend, Batch, Failure};
 use crate::flush::meta_change;
@@ -58,7 +57,7 @@ pub enum CompactionStep {
 pub(crate) struct Compactions {
     jobs: VecDeque<Job>,
     finished: i64,
-    /// Only the storage thread locks it, before the store.
+    /// Locked before the store, by the storage thread and by a hash that needs the sums of runs.
     progress: Arc<Mutex<Progress>>,
 }
 
@@ -183,14 +182,22 @@ impl Shared {
 
     /// Sums a slice of the skipped runs. Returns true if more remain.
     pub(crate) fn compaction_hash_step(&self, records: usize) -> Result<bool, Failure> {
-        let (progress, backend) = {
+        let (progress, backend, generation) = {
             let store = self.store.read();
-            (Arc::clone(&store.compactions.progress), Arc::clone(&store.backend))
+            (Arc::clone(&store.compactions.progress), Arc::clone(&store.backend), store.generation)
         };
         let mut progress = progress.lock();
         progress.runs.sum_slice(&*backend, records.max(1))?;
-        self.publish_hashes(&mut progress);
-        Ok(!progress.runs.is_summed())
+        // The hashes of a state that a received database has replaced are not published.
+        let store = self.store.read();
+        if store.generation == generation {
+            self.publish_hashes(&mut progress);
+        }
+        drop(store);
+        let is_summed = progress.runs.is_summed();
+        // A hash calls this in a loop, which must not keep the storage thread waiting.
+        MutexGuard::unlock_fair(progress);
+        Ok(!is_summed)
     }
 
     /// Reads a slice of new records, skipping the runs between them, and returns those to drop.
@@ -212,14 +219,14 @@ impl Shared {
             let run = progress.runs.peek(above_blocks, end_of(job.previous), end_of(job.target));
             let end = run.map_or_else(|| end_of(job.target), |run| run.first);
             if from < end {
-                let (slice, is_end) = stored_records_before(backend, from, end, limit - records)?;
+                let (slice, is_end) = read_slice(backend, from, end, limit - records)?;
                 dropped.extend(self.examine_new(job, progress, &slice));
                 if !is_end && let Some(last) = slice.last() {
                     from = last.version.next();
                     break;
                 }
                 records += slice.len();
-                bytes += slice.iter().map(|record| record.kv.len()).sum::<usize>();
+                bytes += bytes_of(&slice);
             }
             let Some(run) = run else {
                 progress.sums.end_block();
@@ -250,7 +257,7 @@ impl Shared {
         for records in slice.chunks(CHANGES) {
             let store = self.store.read();
             for record in records {
-                let (key, version) = (record.key(), record.version);
+                let (key, version) = (&record.key[..], record.version);
                 if version.main <= old && !version.is_tombstone() {
                     continue;
                 }
@@ -305,15 +312,15 @@ impl Shared {
         {
             let sums = &mut progress.sums;
             let (first, count) = sums.extent(block);
-            let (mut stored, _) = stored_records(backend, first, job.target, count)?;
+            let (mut stored, _) = read_slice(backend, first, end_of(job.target), count)?;
             if let Part::Run(position) = sums.part(block) {
                 progress.runs.set_sum(position as usize, &stored);
             }
             records += stored.len();
-            bytes += stored.iter().map(|record| record.kv.len()).sum::<usize>();
+            bytes += bytes_of(&stored);
             let store = self.store.read();
             stored.retain(|record| {
-                let entry = || store.index.get(record.key());
+                let entry = || store.index.get(&record.key);
                 let is_needed = !sums.may_be_superseded(block, record.version.revision())
                     || entry().is_some_and(|entry| entry.survives(record.version, job.target));
                 if !is_needed {

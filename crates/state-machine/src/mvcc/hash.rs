@@ -3,17 +3,20 @@
 //! The hash covers the records as they are stored on disk, in revision order. Members compact at their own pace, so
 //! records at or below the compaction count only when compaction would keep them. Then the hash of one revision is the
 //! same before, during and after the physical compaction, and between releases.
+//!
+//! A hash runs beside applies and flushes. It takes each slice from the disk or from the tail,
+//! wherever its records are by then, and delays later compactions with a [`Hold`].
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::crc::Sum;
-use super::index::{Index, Version};
-use super::record_crcs::{RecordCrcs, SummedRecord};
+use super::index::Index;
+use super::pieces::Hold;
 use super::scan::{Projection, Scan};
-use super::{KeyRange, Record, RecordKey, Revision, encoded_key};
-use crate::backend::{Backend, Failure};
+use super::stored_record::{StoredRecord, bytes_of, end_of, read_slice};
+use super::{KeyRange, Revision};
+use crate::backend::{Failure, Visit};
 use crate::reader::ReadError;
 use crate::rejection::Rejection;
 use crate::schema::{Bucket, meta};
@@ -36,7 +39,6 @@ pub struct HashKv {
 #[derive(Debug, Default)]
 pub(crate) struct Hashes {
     stored: VecDeque<HashKv>,
-    crcs: RecordCrcs,
 }
 
 impl Hashes {
@@ -58,83 +60,9 @@ impl Hashes {
     }
 }
 
-/// A record of the backend, read for hashing or compaction.
-#[derive(Debug)]
-pub(crate) struct StoredRecord {
-    pub(crate) version: Version,
-    pub(crate) kv: Vec<u8>,
-}
-
-impl StoredRecord {
-    pub(crate) fn key(&self) -> &[u8] {
-        encoded_key(&self.kv)
-    }
-
-    pub(crate) fn record_key(&self) -> RecordKey {
-        self.version.record_key()
-    }
-
-    /// The CRC of bytes with the CRC `before`, followed by this record.
-    pub(crate) fn append_to(&self, before: u32) -> u32 {
-        let crc = crc32c::crc32c_append(before, self.record_key().as_bytes());
-        crc32c::crc32c_append(crc, &self.kv)
-    }
-}
-
 /// The hash of no records.
 pub(crate) fn empty_hash() -> u32 {
     crc32c::crc32c(Bucket::Key.name().as_bytes())
-}
-
-/// Bytes that one slice of stored records may hold before it ends early.
-pub(crate) const SLICE_BYTES: usize = 4 << 20;
-
-/// Reads up to `limit` records from `from` on, none above main revision `to`. Returns them, and whether that was all.
-pub(crate) fn stored_records(
-    backend: &dyn Backend,
-    from: Revision,
-    to: i64,
-    limit: usize,
-) -> Result<(Vec<StoredRecord>, bool), Failure> {
-    stored_records_before(backend, from, end_of(to), limit)
-}
-
-/// A bound above all records of a main revision, and below those of the next one.
-pub(super) fn end_of(main: i64) -> Revision {
-    Revision::new(main, i64::MAX)
-}
-
-/// Like [`stored_records`], for the records below `end`.
-pub(super) fn stored_records_before(
-    backend: &dyn Backend,
-    from: Revision,
-    end: Revision,
-    limit: usize,
-) -> Result<(Vec<StoredRecord>, bool), Failure> {
-    let mut records = Vec::new();
-    let mut bytes = 0;
-    let mut is_end = true;
-    let mut damage = None;
-    backend.scan(Bucket::Key, RecordKey::new(from, false).as_bytes(), &mut |key, kv| {
-        let Some((revision, is_tombstone)) = RecordKey::decode(key) else {
-            damage = Some(Failure::damage("a key of bucket `key` is no revision"));
-            return ControlFlow::Break(());
-        };
-        if revision >= end {
-            return ControlFlow::Break(());
-        }
-        if records.len() >= limit || bytes > SLICE_BYTES {
-            is_end = false;
-            return ControlFlow::Break(());
-        }
-        bytes += kv.len();
-        records.push(StoredRecord {
-            version: Version::new(revision, is_tombstone, kv.len()),
-            kv: kv.to_vec(),
-        });
-        ControlFlow::Continue(())
-    })?;
-    damage.map_or(Ok((records, is_end)), Err)
 }
 
 /// State of a hash that is being computed.
@@ -160,7 +88,7 @@ impl Hasher {
     }
 
     /// Adds the next record. The index must hold every version that a read at or above the compaction finds.
-    fn add(&mut self, record: &SummedRecord, index: &Index) {
+    fn add(&mut self, record: &StoredRecord, index: &Index) {
         let version = record.version;
         if version.main == self.compacted && version.is_tombstone() {
             return;
@@ -168,8 +96,7 @@ impl Hasher {
         if version.main <= self.compacted && !is_found(index, record, self.found_at) {
             return;
         }
-        let crc = crc32c::crc32c_append(self.crc, version.record_key().as_bytes());
-        self.crc = Sum::new(record.crc, record.len as u64).append_to(crc);
+        self.crc = record.sum.append_to(self.crc);
     }
 
     fn finish(self, current_revision: i64, has_keys: bool) -> HashKv {
@@ -184,30 +111,67 @@ impl Hasher {
 }
 
 /// Whether a read at main revision `at` finds this record. A tombstone is never found.
-fn is_found(index: &Index, record: &SummedRecord, at: i64) -> bool {
+fn is_found(index: &Index, record: &StoredRecord, at: i64) -> bool {
     !record.version.is_tombstone()
         && index.get(&record.key).is_some_and(|entry| entry.at(at) == Some(record.version))
 }
 
 /// Records that are hashed under one lock, while the writer may wait.
 const SLICE: usize = 64;
+/// Records that are read in one transaction.
+const READ_RECORDS: usize = 256;
+
+/// Called after each slice of a hash with the number of its records. `Break` cancels the hash.
+pub type OnSlice<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
+
+/// How one pass over the records has ended.
+enum Pass {
+    Done(HashKv),
+    Cancelled,
+    /// A compaction has not waited for the hash, or a received database has replaced the state.
+    Overtaken,
+}
 
 impl Shared {
-    /// Hashes the records on disk, then those that are only in memory. It runs on the storage thread, so no flush or
-    /// compaction moves records meanwhile; records above the hashed revision do not matter.
-    pub(crate) fn hash_kv(&self, requested: i64) -> Result<HashKv, ReadError> {
-        let (current, compacted, backend, flushed, level) = {
-            let store = self.store.read();
-            let (flushed, level) = (store.tail.flushed_revision(), store.cluster.rules_level());
-            (store.revision, store.compacted, Arc::clone(&store.backend), flushed, level)
-        };
-        if (1..=compacted).contains(&requested) {
-            while self.compaction_hash_step(usize::MAX)? {}
-        }
-        // 0 is no revision, but asks for the newest one. There may have been a compaction at 0 all the same.
+    /// The hash that a finished compaction at this revision has stored.
+    pub(crate) fn stored_hash(&self, requested: i64, current: i64) -> Option<HashKv> {
+        // 0 is no revision, but asks for the newest one. There may have been a compaction at 0.
         let stored = (requested > 0).then(|| self.hashes.lock().get(requested)).flatten();
-        if let Some(stored) = stored {
-            return Ok(HashKv { current_revision: current, ..stored });
+        stored.map(|stored| HashKv { current_revision: current, ..stored })
+    }
+
+    /// Returns `None` if the hash was cancelled.
+    pub(crate) fn hash_kv(
+        self: &Arc<Self>,
+        requested: i64,
+        on_slice: OnSlice<'_>,
+    ) -> Result<Option<HashKv>, ReadError> {
+        loop {
+            match self.hash_pass(requested, on_slice)? {
+                Pass::Done(hash) => return Ok(Some(hash)),
+                Pass::Cancelled => return Ok(None),
+                Pass::Overtaken => {}
+            }
+        }
+    }
+
+    fn hash_pass(
+        self: &Arc<Self>,
+        requested: i64,
+        on_slice: OnSlice<'_>,
+    ) -> Result<Pass, ReadError> {
+        let store = self.store.read();
+        let (current, compacted, generation) = (store.revision, store.compacted, store.generation);
+        let level = store.cluster.rules_level();
+        let hold = Hold::new(Arc::clone(self), compacted.max(0));
+        drop(store);
+        while (1..=compacted).contains(&requested) && self.compaction_hash_step(READ_RECORDS)? {
+            if on_slice(READ_RECORDS).is_break() {
+                return Ok(Pass::Cancelled);
+            }
+        }
+        if let Some(stored) = self.stored_hash(requested, current) {
+            return Ok(Pass::Done(stored));
         }
         if requested > 0 && requested < compacted {
             return Err(Rejection::Compacted { requested, compacted }.into());
@@ -218,39 +182,59 @@ impl Shared {
         let revision = if requested == 0 { current } else { requested };
         let has_keys = self.has_key_at(revision);
         let mut hasher = Hasher::new(compacted, revision, level == 0 && !has_keys);
-        let mut crcs = std::mem::take(&mut self.hashes.lock().crcs);
-        crcs.scan(&*backend, revision.min(flushed), |records| self.add(&mut hasher, records))?;
-        self.hashes.lock().crcs = crcs;
-        self.add_unflushed(&mut hasher, flushed + 1, revision);
-        Ok(hasher.finish(current, has_keys))
-    }
-
-    fn add(&self, hasher: &mut Hasher, records: &[SummedRecord]) {
-        for slice in records.chunks(SLICE) {
+        let mut next = Some(Revision::default());
+        while let Some(from) = next {
+            let records;
+            (records, next) = self.records_from(from, revision)?;
+            for slice in records.chunks(SLICE) {
+                let store = self.store.read();
+                for record in slice {
+                    hasher.add(record, &store.index);
+                }
+            }
             let store = self.store.read();
-            for record in slice {
-                hasher.add(record, &store.index);
+            if store.is_index_lost {
+                return Err(Failure::new("the key index could not be built").into());
+            }
+            if store.generation != generation || hold.is_broken() {
+                return Ok(Pass::Overtaken);
+            }
+            drop(store);
+            hold.count_progress(bytes_of(&records) as u64);
+            if on_slice(records.len()).is_break() {
+                return Ok(Pass::Cancelled);
             }
         }
+        Ok(Pass::Done(hasher.finish(current, has_keys)))
     }
 
-    fn add_unflushed(&self, hasher: &mut Hasher, from: i64, to: i64) {
-        let mut next = Revision::new(from, 0);
-        loop {
-            let records: Vec<_> = {
-                let store = self.store.read();
-                let records = store.tail.since(next).take(SLICE);
-                records.filter(|record| record.revision.main <= to).cloned().collect()
-            };
-            let records: Vec<_> = records.iter().map(SummedRecord::from).collect();
-            let Some(last) = records.last() else { return };
-            next = last.version.next();
-            self.add(hasher, &records);
+    /// A slice of the records up to main revision `to`, and where the next slice begins.
+    fn records_from(
+        &self,
+        from: Revision,
+        to: i64,
+    ) -> Result<(Vec<StoredRecord>, Option<Revision>), Failure> {
+        let store = self.store.read();
+        let flushed = store.tail.flushed_revision();
+        let after = |records: &[StoredRecord]| records.last().map(|last| last.version.next());
+        if from.main > flushed {
+            let records = store.tail.since(from).take(SLICE);
+            let records: Vec<_> = records.filter(|it| it.revision.main <= to).cloned().collect();
+            drop(store);
+            let records: Vec<_> = records.iter().map(StoredRecord::from).collect();
+            let next = after(&records);
+            return Ok((records, next));
         }
+        let backend = Arc::clone(&store.backend);
+        drop(store);
+        let (records, is_end) = read_slice(&*backend, from, end_of(to.min(flushed)), READ_RECORDS)?;
+        let unflushed = (flushed < to).then(|| Revision::new(flushed + 1, 0));
+        let next = if is_end { unflushed } else { after(&records) };
+        Ok((records, next))
     }
 
-    /// Whether any key exists at main revision `at`. The index still has the versions of that revision, even when a
-    /// compaction above `at` is accepted now: only this thread drops versions.
+    /// Whether any key exists at main revision `at`. The caller keeps later compactions from
+    /// dropping the versions of that revision.
     pub(super) fn has_key_at(&self, at: i64) -> bool {
         let mut scan = Scan::new(KeyRange::ALL, at, Projection::Meta).limit(1);
         while !scan.step(&self.store.read(), SLICE) {}
@@ -258,23 +242,15 @@ impl Shared {
     }
 }
 
-impl From<&Record> for SummedRecord {
-    fn from(record: &Record) -> Self {
-        SummedRecord {
-            version: Version::new(record.revision, record.is_tombstone, record.kv.len()),
-            key: record.key().to_vec(),
-            crc: crc32c::crc32c(&record.kv),
-            len: record.kv.len(),
-        }
-    }
-}
-
-/// Hash of all buckets, without the keys that differ between members.
-pub(crate) fn all_buckets(backend: &dyn Backend) -> Result<u32, Failure> {
+/// etcd's `Hash`: of all buckets, without the keys that differ between members. `scan` visits all
+/// entries of a bucket, in one state of the database.
+pub fn hash_all_buckets(
+    mut scan: impl FnMut(Bucket, Visit<'_>) -> Result<(), Failure>,
+) -> Result<u32, Failure> {
     let mut crc = 0;
     for bucket in Bucket::ALL {
         crc = crc32c::crc32c_append(crc, bucket.name().as_bytes());
-        backend.scan(bucket, &[], &mut |key, value| {
+        scan(bucket, &mut |key, value| {
             let is_local = bucket == Bucket::Meta
                 && ([meta::CONSISTENT_INDEX, meta::TERM, meta::STORAGE_VERSION].contains(&key)
                     || meta::is_own(key));

@@ -9,7 +9,7 @@
 //! | `pieces` | large answers, encoded while the client takes them |
 //! | `write` | puts and deletes |
 //! | `compaction`, `hash` | deletion of old versions, and the checksum that members compare |
-//! | `block_sums`, `record_crcs`, `crc` | how that checksum is computed without reading all values again |
+//! | `stored_record`, `block_sums`, `runs`, `crc` | how that checksum is computed without reading all values again |
 
 mod block_sums;
 mod compaction;
@@ -26,10 +26,10 @@ pub(crate) mod range_stream;
 #[cfg(test)]
 mod range_tests;
 mod record;
-mod record_crcs;
 mod revision;
 pub(crate) mod runs;
 pub(crate) mod scan;
+mod stored_record;
 pub(crate) mod tail;
 pub(crate) mod txn;
 pub(crate) mod write;
@@ -37,11 +37,12 @@ pub(crate) mod write;
 pub use compaction::CompactionStep;
 pub(crate) use compaction::Compactions;
 pub use cost::LONG_KEYS;
-pub use hash::HashKv;
-pub(crate) use hash::{Hashes, all_buckets as hash_all_buckets};
+pub(crate) use hash::Hashes;
+pub use hash::{HashKv, OnSlice, hash_all_buckets};
 pub use key_range::{End, KeyRange};
 pub use kv::KeyValue;
 pub use pieces::{Answer, Limits, Pieces};
 pub use range_stream::{Chunk, RangeStream};
 pub use record::{Record, encoded_key};
 pub use revision::{RecordKey, Revision};
+pub(crate) use stored_record::verify_slice;

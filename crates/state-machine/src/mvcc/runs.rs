@@ -3,7 +3,7 @@
 //! A *run* is a [block](super::block_sums) of adjacent puts, each of which was the only version of its key at the start. It has
 //! nothing to drop and supersedes nothing, so a compaction *skips* it: the run becomes a block without being read.
 //!
-//! The hash of that compaction needs the run's sum. The start cannot compute it, because it does not decompress values. So the hash
+//! The hash of that compaction needs the run's sum. The start does not compute it, to be faster. So the hash
 //! remains a list of [`Parts`] until the skipped runs are summed, in the background or when the hash is requested.
 //!
 //! Invariant: a skipped run is summed before any of its records is dropped. Its sum is always that of its content at the start.
@@ -13,8 +13,9 @@ use std::collections::VecDeque;
 use super::Revision;
 use super::block_sums::{BLOCK_BYTES, BLOCK_RECORDS, Part, RunningSum};
 use super::crc::Sum;
-use super::hash::{SLICE_BYTES, StoredRecord, empty_hash, stored_records_before};
+use super::hash::empty_hash;
 use super::index::Version;
+use super::stored_record::{SLICE_BYTES, StoredRecord, read_slice};
 use crate::backend::{Backend, Failure};
 
 #[derive(Debug, Clone, Copy)]
@@ -120,7 +121,7 @@ impl Runs {
             && bytes < SLICE_BYTES
         {
             if sum.is_none() {
-                let (stored, _) = stored_records_before(backend, run.first, run.end, usize::MAX)?;
+                let (stored, _) = read_slice(backend, run.first, run.end, usize::MAX)?;
                 self.set_sum(self.summed, &stored);
                 records += stored.len();
                 bytes += run.bytes as usize;

@@ -95,24 +95,6 @@ fn the_snapshot_message_agrees_with_the_database() {
 }
 
 #[test]
-fn the_log_is_kept_for_members_but_not_for_clients() {
-    let member = Fixture::start(&full_batch(4000));
-    let exports = member.storage.exports();
-    let for_client = member.run(member.exporter().for_client(Destination::Client)).unwrap();
-    assert_eq!(exports.lowest_index(), None);
-    drop(for_client);
-    let export = member.export();
-    assert_eq!(exports.lowest_index(), Some(5));
-    collect(export.chunks);
-    wait_until(|| exports.to_members.available_permits() == 16);
-    assert_eq!(exports.lowest_index(), Some(5), "the member has not asked for more yet");
-
-    let broken = Fixture::start(&full_batch(4000));
-    drop(broken.export());
-    wait_until(|| broken.storage.exports().lowest_index().is_none());
-}
-
-#[test]
 fn exports_to_clients_are_limited_and_counted() {
     let member = Fixture::start(&full_batch(4000));
     let open = || member.run(member.exporter().for_client(Destination::Client));

@@ -18,6 +18,7 @@ use super::format::{self, FILE_DATABASE, FORMAT_KEY, Format, KEY_IDS_KEY, MAY_CO
 use super::sums::{self, KeySum, Start};
 use super::{Error, files};
 use crate::encryption::KeyId;
+use crate::progress_log::ProgressLog;
 
 const META_PAGES: u64 = 2;
 const PAGE_BYTES: std::ops::RangeInclusive<usize> = 512..=65536;
@@ -329,6 +330,7 @@ struct Pages {
     window_start: u64,
     /// Buffers for pages, to be used again.
     spare: Vec<Vec<u8>>,
+    progress: ProgressLog,
 }
 
 impl Pages {
@@ -370,6 +372,7 @@ impl Pages {
             window: Vec::new(),
             window_start: 0,
             spare: Vec::new(),
+            progress: ProgressLog::new("checking the database file", count),
         };
         Ok((pages, meta))
     }
@@ -387,6 +390,7 @@ impl Pages {
             }
             self.used[word] |= bit;
         }
+        self.progress.add(count);
         Ok(())
     }
 

@@ -1,11 +1,14 @@
 //! Compressed records: an encoded `KeyValue` whose value is a zstd frame.
 //!
 //! ```text
-//! head length: u16 | split: u16 | head | frame
+//! head length: u16 | split: u16 | head | frame | CRC frame
 //! ```
 //!
 //! The head is the record without its value, so the index is built at startup without decompression. `split` is the offset of the value
 //! field in the head, so the record is restored byte for byte, as hashes require. The frame has the ID of its [`Dictionary`].
+//!
+//! The CRC frame has the CRC-32C of the whole record, so hashes need no decompression. It is a
+//! skippable zstd frame: older releases do not write it, and ignore it when they decompress.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -24,6 +27,8 @@ const LEVEL: i32 = 1;
 const RATIO_MAX: usize = (128 << 10) / 4;
 /// The tag of a `KeyValue`'s value.
 const VALUE_TAG: u8 = 5 << 3 | 2;
+/// The magic number of a skippable frame and the length of its content, both little-endian.
+const CRC_FRAME_HEAD: [u8; 8] = [0x50, 0x2a, 0x4d, 0x18, 4, 0, 0, 0];
 
 thread_local! {
     static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
@@ -81,8 +86,15 @@ impl Compressor {
         for part in [&head_len.to_le_bytes(), &split.to_le_bytes(), before, after, frame] {
             out.extend_from_slice(part);
         }
+        append_crc(crc32c::crc32c(record), out);
         true
     }
+}
+
+/// Appends the CRC frame to a compressed record.
+pub(super) fn append_crc(crc: u32, stored: &mut Vec<u8>) {
+    stored.extend_from_slice(&CRC_FRAME_HEAD);
+    stored.extend_from_slice(&crc.to_le_bytes());
 }
 
 impl fmt::Debug for Compressor {
@@ -170,6 +182,13 @@ impl<'a> Compressed<'a> {
 
     pub(super) fn dictionary_id(&self) -> Option<NonZeroU32> {
         zstd_safe::get_dict_id_from_frame(self.frame)
+    }
+
+    /// The CRC-32C of the whole record; `None` if an older release has compressed it.
+    pub(super) fn crc(&self) -> Option<u32> {
+        // The end of the value's frame could look like a CRC frame, so it is found from the front.
+        let rest = self.frame.get(zstd_safe::find_frame_compressed_size(self.frame).ok()?..)?;
+        Some(u32::from_le_bytes(rest.strip_prefix(&CRC_FRAME_HEAD)?.try_into().ok()?))
     }
 
     /// The length of the whole record.

@@ -20,9 +20,11 @@ use heed::CompactionOption;
 use retcd_state_machine::backend::{Batch, Item};
 use retcd_state_machine::schema::Bucket;
 
+use super::compressed::{Compressed, append_crc};
 use super::env::Env;
 use super::read::View;
 use super::{Error, Loader, Options, files};
+use crate::progress_log::ProgressLog;
 
 /// Bytes that one step copies, unless a single record is larger: a commit waits for a step.
 pub(super) const STEP_BYTES: usize = 8 << 20;
@@ -33,15 +35,21 @@ pub(super) struct Copy {
     loader: Loader,
     /// The key of the first record that is not copied yet.
     next: Vec<u8>,
+    progress: ProgressLog,
 }
 
 impl Copy {
     /// `in_use_bytes`: the size of the source without its free pages.
-    pub(super) fn create(path: &Path, options: &Options, in_use_bytes: u64) -> Result<Self, Error> {
+    pub(super) fn create(
+        path: &Path,
+        options: &Options,
+        in_use_bytes: u64,
+        records: u64,
+    ) -> Result<Self, Error> {
         let env = Env::create_unsynced(path, options).inspect_err(|_| remove(path))?;
         let mut loader = Loader::new(path, env, options);
         loader.expect_bytes(in_use_bytes);
-        Ok(Copy { loader, next: Vec::new() })
+        Ok(Copy { loader, next: Vec::new(), progress: ProgressLog::new("defragmenting", records) })
     }
 
     /// Mirrors a commit's compaction in the copy. Returns false if the commit writes to the copied range, which invalidates the copy.
@@ -57,7 +65,7 @@ impl Copy {
 
     /// Copies the next records, and after the last one the other buckets. Returns whether there is more.
     pub(super) fn step(&mut self, source: View<'_>) -> Result<bool, Error> {
-        let (mut bytes, mut outcome) = (0, Ok(false));
+        let (mut bytes, mut records, mut outcome) = (0, 0, Ok(false));
         source.stream(&std::mem::take(&mut self.next), &mut |item| {
             if let Item::Entry { bucket: Bucket::Key, key, value }
             | Item::Compressed { key, stored: value, .. } = item
@@ -66,15 +74,28 @@ impl Copy {
                     (self.next, outcome) = (key.to_vec(), Ok(true));
                     return ControlFlow::Break(());
                 }
-                bytes += key.len() + value.len();
+                (bytes, records) = (bytes + key.len() + value.len(), records + 1);
             }
-            outcome = self.loader.add(item).map(|()| false);
+            outcome = self.add(item, source).map(|()| false);
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         let has_more = outcome?;
         // Sync each step: one large sync at the end would delay the WAL's syncs.
         self.loader.sync()?;
+        self.progress.add(records);
         Ok(has_more)
+    }
+
+    /// Copies an item. A record that an older release has compressed gets its CRC.
+    fn add(&mut self, item: Item<'_>, source: View<'_>) -> Result<(), Error> {
+        if let Item::Compressed { key, head, stored } = item
+            && let Some(record) = Compressed::decode(stored).filter(|it| it.crc().is_none())
+        {
+            let mut stored = stored.to_vec();
+            append_crc(source.compute_crc(key, &record, &mut Vec::new())?, &mut stored);
+            return self.loader.add(Item::Compressed { key, head, stored: &stored });
+        }
+        self.loader.add(item)
     }
 
     /// Returns the complete file. No commit may come after the last step.

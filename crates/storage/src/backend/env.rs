@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use heed::types::Bytes;
@@ -73,6 +73,8 @@ pub(super) struct Env {
     /// Addresses of the memory map; `None` where `/proc/self/maps` does not show it.
     map: Option<Range<usize>>,
     read_ahead: ReadAhead,
+    /// See [`Resident`](super::read::Resident).
+    pub(super) scanned_bytes: AtomicUsize,
     pub(super) reserve: Reserve,
     /// The last field, so that it is released after the file is unmapped.
     _lock: FileLock,
@@ -176,6 +178,7 @@ impl Env {
             compresses: options.compresses && may_compress,
             map: find_map(path),
             read_ahead: ReadAhead::default(),
+            scanned_bytes: AtomicUsize::new(0),
             reserve: Reserve::new(inner_file, env.info().map_size as u64),
             inner: env,
             _lock: lock,

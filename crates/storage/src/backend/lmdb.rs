@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use retcd_failpoints::hit;
-use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit, VisitHead, VisitItem};
+use retcd_state_machine::backend::{
+    Backend, Batch, Failure, Size, Visit, VisitCrc, VisitHead, VisitItem,
+};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::{Bucket, meta};
 
@@ -21,6 +23,7 @@ use super::rekey::{self, Rekeyed};
 use super::{Error, Format, Pinned, PinnedFile, check, files, key, write};
 use crate::directories::{Directories, FileId};
 use crate::encryption::{KeyId, Keys, Opener};
+use crate::progress_log::ProgressLog;
 use crate::{data_dir, sys};
 
 /// Address space of the memory map, which is the maximum size of the file, in bytes. Costs nothing until it is used.
@@ -30,8 +33,8 @@ const MAP_UNIT: u64 = 1 << 20;
 
 /// For larger records, reading only the first and the last page is faster than reading the whole record with read-ahead.
 const LARGE_RECORD_BYTES: u64 = 64 << 10;
-/// Bytes of a scan after which the pages that it has read are released.
-const RESIDENT_BYTES_MAX: usize = 256 << 20;
+/// Scanned bytes after which the pages that were read are released.
+const RESIDENT_BYTES_MAX: usize = 32 << 20;
 
 /// How the file is opened.
 #[derive(Debug, Clone)]
@@ -95,6 +98,8 @@ pub struct LmdbBackend {
     size: Mutex<Size>,
     /// A commit has failed: the content of the disk is unknown until the file is opened again.
     is_failed: AtomicBool,
+    /// Counts the records that are read during [`skim`](Self::skim).
+    skimming: Mutex<Option<ProgressLog>>,
 }
 
 impl LmdbBackend {
@@ -176,6 +181,7 @@ impl LmdbBackend {
             env: RwLock::new(Arc::new(env)),
             size: Mutex::new(size),
             is_failed: AtomicBool::new(false),
+            skimming: Mutex::default(),
         }
     }
 
@@ -343,7 +349,7 @@ impl LmdbBackend {
                 let new = opened.inspect_err(|_| defragment::remove(&path))?;
                 return self.finish_defragment(&path, new).map(Some);
             }
-            Copy::create(&path, &options, in_use_bytes)?
+            Copy::create(&path, &options, in_use_bytes, self.count_of(Bucket::Key)?)?
         };
         if self.view(|view| copy.step(view))? {
             *writer = Some(copy);
@@ -467,14 +473,24 @@ impl LmdbBackend {
     /// Runs something that reads all keys but no values, such as a start. If values are large on average, the kernel is
     /// advised not to read ahead.
     pub fn skim<T>(&self, run: impl FnOnce() -> T) -> T {
-        let records = self.count(Bucket::Key).unwrap_or(0) as u64;
+        let records = self.count_of(Bucket::Key).unwrap_or(0);
         let in_use_bytes = self.size.lock().in_use_bytes;
         let env = self.env();
         // Encrypted records must be read in full.
         let is_plain = env.key_ids() == [KeyId::NONE];
         let is_sparse = is_plain && records > 0 && in_use_bytes / records > LARGE_RECORD_BYTES;
         let _scan = env.begin_scan(!is_sparse);
-        run()
+        *self.skimming.lock() = Some(ProgressLog::new("building the key index", records));
+        let result = run();
+        *self.skimming.lock() = None;
+        result
+    }
+
+    fn count_of(&self, bucket: Bucket) -> Result<u64, Error> {
+        self.read(|env| {
+            let txn = env.read_txn()?;
+            env.bucket(bucket).len(&txn)
+        })
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -522,20 +538,36 @@ impl Backend for LmdbBackend {
 
     fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure> {
         Ok(self.view(|view| {
-            let mut resident = Resident::up_to(RESIDENT_BYTES_MAX);
+            let mut resident = Resident::up_to(RESIDENT_BYTES_MAX, view.env);
             view.scan(bucket, from, &mut |key, value| {
-                resident.add(key.len() + value.len(), view.env);
+                resident.add(key.len() + value.len());
                 visit(key, value)
             })
         })?)
     }
 
     fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Failure> {
-        Ok(self.view(|view| {
-            let mut resident = Resident::up_to(RESIDENT_BYTES_MAX);
+        let mut records = 0;
+        self.view(|view| {
+            let mut resident = Resident::up_to(RESIDENT_BYTES_MAX, view.env);
             view.scan_heads(from, &mut |key, head, len| {
-                resident.add(key.len() + len, view.env);
+                resident.add(key.len() + len);
+                records += 1;
                 visit(key, head, len)
+            })
+        })?;
+        if let Some(progress) = &mut *self.skimming.lock() {
+            progress.add(records);
+        }
+        Ok(())
+    }
+
+    fn scan_crcs(&self, from: &[u8], visit: VisitCrc<'_>) -> Result<(), Failure> {
+        Ok(self.view(|view| {
+            let mut resident = Resident::up_to(RESIDENT_BYTES_MAX, view.env);
+            view.scan_crcs(from, &mut |key, head, whole| {
+                resident.add(key.len() + whole.map_or(head.len(), |(len, _)| len));
+                visit(key, head, whole)
             })
         })?)
     }
@@ -550,11 +582,7 @@ impl Backend for LmdbBackend {
 
     /// Number of entries, as counted by LMDB.
     fn count(&self, bucket: Bucket) -> Result<usize, Failure> {
-        let count = self.read(|env| {
-            let txn = env.read_txn()?;
-            env.bucket(bucket).len(&txn)
-        })?;
-        Ok(usize::try_from(count).unwrap_or(usize::MAX))
+        Ok(usize::try_from(self.count_of(bucket)?).unwrap_or(usize::MAX))
     }
 
     /// As of the last commit.

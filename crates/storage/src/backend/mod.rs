@@ -55,6 +55,8 @@ mod compression_tests;
 #[cfg(test)]
 mod copy_tests;
 #[cfg(test)]
+mod crc_tests;
+#[cfg(test)]
 mod encryption_tests;
 #[cfg(test)]
 mod tests;

@@ -2,9 +2,10 @@
 
 use std::ops::{Bound, ControlFlow};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use heed::{RoTxn, WithoutTls};
-use retcd_state_machine::backend::{Item, Visit, VisitHead, VisitItem};
+use retcd_state_machine::backend::{Item, Visit, VisitCrc, VisitHead, VisitItem};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
@@ -94,17 +95,50 @@ impl View<'_> {
 
     /// Visits records in key order, without decompressing their values.
     pub(super) fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Error> {
+        self.scan_stored(from, |key, head, compressed| {
+            Ok(visit(key, head, compressed.map_or(head.len(), Compressed::record_len)))
+        })
+    }
+
+    /// Like [`scan_heads`](Self::scan_heads), with the CRCs of compressed records.
+    pub(super) fn scan_crcs(&self, from: &[u8], visit: VisitCrc<'_>) -> Result<(), Error> {
+        let mut buffer = Vec::new();
+        self.scan_stored(from, |key, head, compressed| {
+            let Some(record) = compressed else { return Ok(visit(key, head, None)) };
+            let crc =
+                record.crc().map_or_else(|| self.compute_crc(key, record, &mut buffer), Ok)?;
+            Ok(visit(key, head, Some((record.record_len(), crc))))
+        })
+    }
+
+    /// Decompresses a record into `buffer`, and returns its CRC-32C.
+    pub(super) fn compute_crc(
+        &self,
+        key: &[u8],
+        record: &Compressed<'_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<u32, Error> {
+        let done = self.env.dictionaries.of(record, |it| record.decompress(it, buffer));
+        done.map(|()| crc32c::crc32c(buffer)).ok_or_else(|| Error::not_decompressed(self.path, key))
+    }
+
+    /// Visits the key of each record, with the whole record or else its head and compressed form.
+    fn scan_stored(
+        &self,
+        from: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8], Option<&Compressed<'_>>) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Error> {
         let mut decryption = Decryption::default();
         for entry in self.entries(Bucket::Key, from)? {
             let (key, stored) = entry?;
             let flow =
                 match self.env.content(self.path, Bucket::Key, key, stored, &mut decryption)? {
-                    Content::Plain(record) => visit(key, record, record.len()),
+                    Content::Plain(record) => visit(key, record, None)?,
                     Content::Compressed(bytes) => {
                         let record = Compressed::decode(bytes);
                         let record =
                             record.ok_or_else(|| Error::not_decompressed(self.path, key))?;
-                        visit(key, record.head, record.record_len())
+                        visit(key, record.head, Some(&record))?
                     }
                 };
             if flow.is_break() {
@@ -121,10 +155,11 @@ impl View<'_> {
         if dictionaries.iter().try_for_each(|it| visit(Item::Dictionary(&it.bytes))).is_break() {
             return Ok(());
         }
-        let (mut decryption, mut resident) = (Decryption::default(), Resident::up_to(TRIM_BYTES));
+        let (mut decryption, mut resident) =
+            (Decryption::default(), Resident::up_to(TRIM_BYTES, self.env));
         for entry in self.entries(Bucket::Key, from)? {
             let (key, stored) = entry?;
-            resident.add(key.len() + stored.len(), self.env);
+            resident.add(key.len() + stored.len());
             let item =
                 match self.env.content(self.path, Bucket::Key, key, stored, &mut decryption)? {
                     Content::Plain(value) => Item::Entry { bucket: Bucket::Key, key, value },
@@ -210,24 +245,32 @@ fn are_adjacent(keys: &[RecordKey]) -> bool {
     keys.len() >= 4 && span.unsigned_abs() <= 2 * keys.len() as u64
 }
 
-/// Bounds the resident memory of a long scan by releasing the mapped pages every `bytes_max` bytes.
-pub(super) struct Resident {
+/// Bounds the resident memory of scans by releasing the mapped pages every `bytes_max` bytes. The
+/// count of a scan carries over to the next one, since long work consists of many short scans.
+pub(super) struct Resident<'a> {
+    env: &'a Env,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Resident {
-    pub(super) fn up_to(bytes_max: usize) -> Self {
-        Resident { bytes: 0, bytes_max }
+impl<'a> Resident<'a> {
+    pub(super) fn up_to(bytes_max: usize, env: &'a Env) -> Self {
+        Resident { env, bytes: env.scanned_bytes.swap(0, Ordering::Relaxed), bytes_max }
     }
 
-    pub(super) fn add(&mut self, bytes: usize, env: &Env) {
+    pub(super) fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
             self.bytes = 0;
             // A failure only costs memory.
-            let _ = env.trim();
+            let _ = self.env.trim();
         }
+    }
+}
+
+impl Drop for Resident<'_> {
+    fn drop(&mut self) {
+        self.env.scanned_bytes.fetch_add(self.bytes, Ordering::Relaxed);
     }
 }
 

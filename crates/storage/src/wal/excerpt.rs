@@ -16,6 +16,9 @@ use super::segment;
 use crate::encryption::Keys;
 use crate::fs::Fs;
 
+/// A log that is kept for a lagging member may have more segments than the process has descriptors.
+const OPEN_SEGMENTS: usize = 3;
+
 /// Consecutive entries of a log.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Excerpt {
@@ -67,7 +70,7 @@ impl ExcerptReader {
             self.last = None;
             Scan { after, until, chain: self.scan_from(fs, after)? }
         };
-        let excerpt = self.read_along(fs, &scan.chain, after, until)?;
+        let excerpt = self.read_along(fs, &scan.chain, after, until, usize::MAX)?;
         self.scan = excerpt.is_some().then_some(scan);
         Ok(excerpt)
     }
@@ -88,17 +91,21 @@ impl ExcerptReader {
             return Ok(None);
         }
         let chain = Chain { terms: vec![(after, term)], last };
-        let continues = self.last.is_some();
-        let mut read = self.read_along(fs, &chain, after, (last, term));
-        // The reader of the last excerpt does not see all that was written since it was opened.
-        if continues && !matches!(read, Ok(Some(_))) {
-            read = self.read_along(fs, &chain, after, (last, term));
+        // The reader of the last excerpt does not see all that was written since it was opened. A
+        // new one opens few segments, unless overwritten entries fill them.
+        let attempts = self.last.is_some().then_some(OPEN_SEGMENTS).into_iter();
+        let mut read = Ok(None);
+        for segments_max in attempts.chain([OPEN_SEGMENTS, usize::MAX]) {
+            read = self.read_along(fs, &chain, after, (last, term), segments_max);
+            if matches!(read, Ok(Some(_))) {
+                break;
+            }
         }
         Ok(read?.map(|excerpt| excerpt.entries))
     }
 
     fn scan_from(&self, fs: &dyn Fs, after: u64) -> Result<Chain, Error> {
-        let mut reader = self.open(fs, after)?;
+        let mut reader = self.open(fs, after, usize::MAX)?;
         let mut chain = Chain::default();
         // A snapshot record counts only if a hard state confirms it before the next entry.
         let mut snapshot = None;
@@ -135,6 +142,7 @@ impl ExcerptReader {
         chain: &Chain,
         after: u64,
         until: (u64, u64),
+        segments_max: usize,
     ) -> Result<Option<Excerpt>, Error> {
         let start = after.max(chain.first());
         let is_right = chain.term(until.0) == Some(until.1) && start <= until.0;
@@ -144,7 +152,7 @@ impl ExcerptReader {
         }
         let mut reader = match self.last.take().filter(|(last, _)| last.last_index() == start) {
             Some((_, reader)) => reader,
-            None => self.open(fs, start)?,
+            None => self.open(fs, start, segments_max)?,
         };
         let mut excerpt = Excerpt { before: (start, term), entries: Vec::new() };
         let mut bytes = 0;
@@ -164,10 +172,11 @@ impl ExcerptReader {
         Ok(Some(excerpt))
     }
 
-    /// Opens the segments that have the entries after `after`.
-    fn open(&self, fs: &dyn Fs, after: u64) -> Result<Reader, Error> {
+    /// Opens the first segments that have the entries after `after`.
+    fn open(&self, fs: &dyn Fs, after: u64, segments_max: usize) -> Result<Reader, Error> {
         let mut names = segment::list(fs, &self.dir)?;
         names.drain(..names.iter().rposition(|name| name.first_index <= after).unwrap_or(0));
+        names.truncate(segments_max);
         segment::contiguous(&self.dir, &names)?;
         Reader::of(fs, &self.dir, &names)
     }

@@ -60,7 +60,7 @@ pub use record::{EntryRef, RecordType};
 pub use salvage::{Fragment, Salvaged, salvage};
 pub use segment::{
     SEGMENT_BYTES, SegmentName, exists, from_index as segments_from_index, list as list_segments,
-    newest_segment, purge, segments_after,
+    newest_segment, purge,
 };
 pub use separator::WRITES_MAX;
 pub use writer::{BlockWrite, Flushed, Options, Wal};

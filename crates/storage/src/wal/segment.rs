@@ -116,12 +116,6 @@ pub fn purge(fs: &dyn Fs, dir: &Path, segments_max: usize) -> Result<Vec<String>
     remove_unlocked(fs, dir, &names[..surplus])
 }
 
-/// The number of newest segments that hold the entries after `index`; 0 if `dir` cannot be read.
-pub fn segments_after(fs: &dyn Fs, dir: &Path, index: u64) -> usize {
-    let names = list(fs, dir).unwrap_or_default();
-    names.len() - names.iter().rposition(|name| name.first_index <= index).unwrap_or(0)
-}
-
 pub(super) fn remove_unlocked(
     fs: &dyn Fs,
     dir: &Path,

@@ -113,6 +113,9 @@ impl Settings {
             command.args(self.retcd_flags(host)).args(self.backup_flags(host));
             command.envs(self.backup.environment());
         }
+        if self.has(Choice::SmallLog) && host.kind != Kind::Arbiter {
+            command.env("RETCD_SMALL_LOG", "1");
+        }
         if host.kind == Kind::Arbiter {
             // Stories write too little to exceed the default. Older releases ignore the variable and keep the same amount.
             command.env("ETCD_ARBITER_LOG_BYTES", "56000000");

@@ -51,6 +51,8 @@ words! {
         SmallDisk = "small-disk",
         /// Members of the programs under test have a `--memory-limit-bytes` of 128 MiB.
         SmallMemory = "small-memory",
+        /// Test builds keep 64 KiB of the log in memory, and have WAL segments of 1 MiB.
+        SmallLog = "small-log",
         /// Hosts are containers that know each other by name, and get another address at each start.
         Pods = "pods",
         /// Members are 50 ms apart.
@@ -129,6 +131,7 @@ words! {
         Pause = "pause",
         Partition = "partition",
         Lag = "lag",
+        CopyUnderWrites = "copy-under-writes",
         NarrowLink = "narrow-link",
         LoseDisk = "lose-disk",
         LoseSeveralDisks = "lose-several-disks",

@@ -115,6 +115,9 @@ impl Focus {
         if drawn.contains(&Choice::FrequentSnapshots) && drawn.contains(&Choice::TruncatedLog) {
             drawn.push(Choice::SmallMemory);
         }
+        if drawn.contains(&Choice::Compression) && !drawn.contains(&Choice::Pinned) {
+            drawn.push(Choice::SmallLog);
+        }
         self.complete(setup, drawn)
     }
 
@@ -210,6 +213,12 @@ impl Generator {
                     self.steps.push(Step::Repair {});
                 }
             }
+        }
+        let copy = Step::CopyUnderWrites { host: self.host(), megabytes: 10 };
+        if self.setup.contains(&Choice::TruncatedLog)
+            && !without_steps.contains(&copy.name().into())
+        {
+            self.steps.push(copy);
         }
     }
 

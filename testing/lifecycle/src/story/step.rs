@@ -116,6 +116,8 @@ steps! {
     Fail = "fail" { host: Pick, by: Outage },
     /// A host stops, and misses so much data. It stays down until it returns.
     Lag = "lag" { host: Pick, megabytes: u32 },
+    /// A follower receives a database over a narrow link, while so much data is written.
+    CopyUnderWrites = "copy-under-writes" { host: Pick, megabytes: u32 },
     Return = "return" { host: Pick, how: Comeback },
     LoseDisks = "lose-disks" { hosts: Picks },
     LoseLog = "lose-log" { host: Pick },

@@ -7,10 +7,11 @@ use retcd_api::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 use retcd_api::walpb;
 use retcd_consensus::{Output, ReadState};
 use retcd_replica::{
-    Backlog, CommitEnvironment, DatabaseEnvironment, DiskProblem, LogWrite, Outcome, Requests,
+    Backlog, CommitEnvironment, DatabaseEnvironment, DiskProblem, Install, LogWrite, Outcome,
+    Requests,
 };
 use retcd_state_machine::backend::{Batch, Failure};
-use retcd_state_machine::{Applied, Reader, Response, StateMachine};
+use retcd_state_machine::{Applied, Reader, Response};
 use retcd_storage::snapshot::SaveTimes;
 
 use super::{HungDisk, Local};
@@ -132,11 +133,6 @@ impl CommitEnvironment for Around<'_> {
         self.local.calls.has_watchers()
     }
 
-    fn needed_index(&self) -> Option<u64> {
-        let exports = self.local.exports.iter().filter(|(_, until)| *until > self.environment.now);
-        exports.map(|(index, _)| *index).min()
-    }
-
     fn set_logged_index(&mut self, index: u64) {
         self.local.logged_index = index;
     }
@@ -147,15 +143,18 @@ impl CommitEnvironment for Around<'_> {
         self.local.is_log_full
     }
 
-    fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
-        let install =
-            if index.is_multiple_of(2) { StateMachine::install } else { StateMachine::reload };
-        install(machine, self.disk.install(index))?;
-        self.local.installed = Some(index);
+    fn begin_install(&mut self, snapshot: &walpb::Snapshot) -> Install {
+        self.local.is_installing = true;
+        let database = self.disk.install(snapshot.index);
+        Box::new(|machine| machine.install(database))
+    }
+
+    fn installed(&mut self, _: u64, snapshot: &walpb::Snapshot) {
+        let index = snapshot.index;
+        (self.local.is_installing, self.local.installed) = (false, Some(index));
         self.local.seen_revision = self.reader.revision();
         self.environment.checkers.opened(self.local.id, self.local.flags, self.reader);
         self.environment.trace(format_args!("{} installs the snapshot at {index}", self.local.id));
-        Ok(())
     }
 
     fn set_log_full(&mut self, is_full: bool) {

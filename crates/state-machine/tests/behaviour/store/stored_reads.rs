@@ -1,11 +1,12 @@
 //! Hashes and cache warming read no more values from the backend than they need.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use retcd_api::etcdserverpb as pb;
-use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit, VisitHead};
-use retcd_state_machine::mvcc::{KeyValue, RecordKey, Revision};
+use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit, VisitCrc, VisitHead};
+use retcd_state_machine::mvcc::{HashKv, KeyValue, RecordKey, Revision};
 use retcd_state_machine::schema::Bucket;
 use retcd_state_machine::{Config, StateMachine};
 
@@ -35,6 +36,14 @@ impl Backend for Compressing {
         })
     }
 
+    fn scan_crcs(&self, from: &[u8], visit: VisitCrc<'_>) -> Result<(), Failure> {
+        self.scan(Bucket::Key, from, &mut |key, record| {
+            let head =
+                KeyValue::decode(record).unwrap().without_value().to_encoded(&mut Vec::new());
+            visit(key, &head, Some((record.len(), crc32c::crc32c(record))))
+        })
+    }
+
     fn count(&self, bucket: Bucket) -> Result<usize, Failure> {
         self.inner.count(bucket)
     }
@@ -51,11 +60,7 @@ impl Backend for Compressing {
 /// A member with 1,000 keys, and a second state machine on the same data.
 fn open() -> (Member, Arc<Compressing>, StateMachine) {
     let mut member = Member::new(Config::default());
-    for key in 0..1000 {
-        let (key, value) = (format!("k{key:03}").into(), format!("{key:100}").into());
-        let put = pb::PutRequest { key, value, ..Default::default() };
-        member.propose(request(|request| request.put = Some(put))).unwrap();
-    }
+    (0..1000).for_each(|key| put(&mut member, key));
     member.flush_all();
     let backend = Arc::new(Compressing { inner: member.backend.clone(), lookups: 0.into() });
     let config = Config { cache_bytes: 1200, ..Config::default() };
@@ -63,17 +68,18 @@ fn open() -> (Member, Arc<Compressing>, StateMachine) {
 }
 
 #[test]
-fn a_repeated_hash_decompresses_only_new_records_and_still_notices_a_missing_one() {
+fn a_hash_reads_no_values_and_still_notices_a_missing_record() {
     let (member, backend, machine) = open();
     let hash = |revision| {
         let hash = machine.reader().hash_kv(revision).unwrap();
         assert_eq!(hash, member.reader().hash_kv(revision).unwrap());
-        (hash.hash, backend.lookups.swap(0, Ordering::Relaxed))
+        hash.hash
     };
-    assert_eq!([600, 0, 300, 0].map(|revision| hash(revision).1), [300, 200, 0, 0]);
-    let (before, dropped) = (hash(0), vec![RecordKey::new(Revision::new(500, 0), false)]);
+    let [before, ..] = [0, 600, 300].map(hash);
+    assert_eq!(backend.lookups.load(Ordering::Relaxed), 0);
+    let dropped = vec![RecordKey::new(Revision::new(500, 0), false)];
     backend.commit(&Batch { dropped, ..Batch::default() }).unwrap();
-    assert_ne!(hash(0).0, before.0);
+    assert_ne!(hash(0), before);
 }
 
 #[test]
@@ -81,4 +87,79 @@ fn warming_reads_only_the_values_that_fit_into_the_cache() {
     let (_, backend, machine) = open();
     while machine.reader().warm(100).unwrap() {}
     assert_eq!(backend.lookups.load(Ordering::Relaxed), 10);
+}
+
+/// Hashes 1,000 flushed and 500 unflushed records, and calls `meanwhile` between the slices.
+fn hash_while(mut meanwhile: impl FnMut(&mut Member, usize)) -> (Member, HashKv, HashKv) {
+    let (mut member, ..) = open();
+    (0..500).for_each(|key| put(&mut member, key));
+    let (reader, mut slices) = (member.reader(), 0);
+    let before = reader.hash_kv(0).unwrap();
+    let hash = reader.hash_kv_in_slices(0, &mut |_| {
+        slices += 1;
+        meanwhile(&mut member, slices);
+        ControlFlow::Continue(())
+    });
+    (member, before, hash.unwrap().unwrap())
+}
+
+fn put(member: &mut Member, key: usize) {
+    let (key, value) = (format!("k{key:03}").into(), format!("{key:100}").into());
+    let put = pb::PutRequest { key, value, ..Default::default() };
+    member.propose(request(|request| request.put = Some(put))).unwrap();
+}
+
+fn compact(member: &mut Member) {
+    let compaction =
+        pb::CompactionRequest { revision: member.reader().revision(), physical: false };
+    member.propose(request(|request| request.compaction = Some(compaction))).unwrap();
+    member.flush_all();
+    member.compact(100, usize::MAX);
+}
+
+#[test]
+fn writes_flushes_and_compactions_do_not_change_a_running_hash() {
+    for compacts_at in 1..8 {
+        let (mut member, before, hash) = hash_while(|member, slice| {
+            put(member, slice);
+            member.flush(5000, 1);
+            if slice == compacts_at {
+                compact(member);
+            }
+        });
+        assert_eq!(hash, before);
+        assert_eq!(member.reader().finished_compaction_revision(), -1);
+        member.compact(100, usize::MAX);
+        assert!(member.reader().finished_compaction_revision() > 0);
+    }
+}
+
+#[test]
+fn a_hash_starts_again_if_its_records_are_dropped_or_replaced() {
+    let overtaken = |member: &mut Member| {
+        compact(member);
+        member.reader().break_holds();
+        member.compact(100, usize::MAX);
+    };
+    let replaced = |member: &mut Member| member.install_from(&open().0);
+    for event in [overtaken, replaced] {
+        let (member, before, hash) = hash_while(|member, slice| {
+            if slice == 2 {
+                event(member);
+            }
+        });
+        assert_ne!(hash, before);
+        assert_eq!(hash, member.reader().hash_kv(0).unwrap());
+    }
+}
+
+#[test]
+fn a_cancelled_hash_delays_no_compaction() {
+    let (mut member, ..) = open();
+    assert_eq!(
+        member.reader().hash_kv_in_slices(0, &mut |_| ControlFlow::Break(())).unwrap(),
+        None
+    );
+    compact(&mut member);
+    assert_eq!(member.reader().finished_compaction_revision(), 1001);
 }

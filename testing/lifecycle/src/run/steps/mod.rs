@@ -1,5 +1,6 @@
 //! Steps: the commands that the manual gives to operators, and faults. Each step checks that its commands do what they say.
 
+mod catch_up;
 mod console;
 mod faults;
 mod hold;
@@ -94,6 +95,9 @@ impl Run {
                 self.stop(&[slot]).await?;
                 let values = pick(&mut self.rng, Values::ALL);
                 self.write(values, megabytes).await
+            }
+            Step::CopyUnderWrites { host, megabytes } => {
+                self.copy_under_writes(host, megabytes).await
             }
             Step::Return { host, how } => self.come_back(host, how).await,
             Step::LoseDisks { hosts } => self.lose_disks(hosts).await,

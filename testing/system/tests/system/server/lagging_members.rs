@@ -77,8 +77,6 @@ async fn a_member_that_catches_up_on_more_than_its_quota_compacts_in_time() {
 }
 
 /// The member is killed soon after it has logged one of these messages.
-///
-/// Each case needs a new cluster: for 30 seconds after it has sent a snapshot, a leader keeps more of its log.
 #[tokio::test]
 async fn a_member_recovers_from_a_crash_while_it_receives_a_snapshot() {
     for message in ["receiving database", "applying snapshot", "applied snapshot"] {
