@@ -4,11 +4,12 @@
 //! |---|---|
 //! | `cli` | the command line |
 //! | `client` | a minimal gRPC client on the h2 crate |
+//! | `requests` | generated data, and calls that check their responses |
 //! | `endpoint`, `role` | addresses and TLS settings of servers; finds the leader or a follower |
 //! | `engine` | runs clients in a closed or open loop, and measures one window of time |
 //! | `workload` | the workloads, one file each |
 //! | `process` | CPU time and memory of processes; starts and stops servers |
-//! | `report` | metrics and their output |
+//! | `report`, `grid` | metrics and their output |
 //! | `compare`, `suite` | compares two servers; the list of workloads for that |
 //! | `costs` | compares the CPU time, memory and I/O of two servers for fixed amounts of work |
 //! | `conditions`, `delay`, `certificates` | the delays and TLS of a comparison |
@@ -38,9 +39,11 @@ mod costs;
 mod delay;
 mod endpoint;
 mod engine;
+mod grid;
 mod keys;
 mod process;
 mod report;
+mod requests;
 mod role;
 mod suite;
 mod wire;

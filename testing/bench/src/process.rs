@@ -132,6 +132,14 @@ impl ServerCommand {
         }
     }
 
+    /// Whether the program's help lists `flag`.
+    pub(crate) fn supports(&self, flag: &str) -> Result<bool> {
+        let program = &self.command[0];
+        let help = Command::new(program).arg("--help").output();
+        let help = help.with_context(|| format!("cannot start {program}"))?;
+        Ok(String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains(flag))
+    }
+
     fn contains(&self, placeholder: &str) -> bool {
         self.command.iter().any(|word| word.contains(placeholder))
     }

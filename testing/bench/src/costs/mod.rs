@@ -9,7 +9,7 @@
 //! | `workloads` | the workloads, one file per subject |
 //! | `run` | the definition of a workload; records the values and failures of a run |
 //! | `cluster` | the servers of a run, and what they have used |
-//! | `requests`, `watch_stream`, `probe` | calls that several workloads make |
+//! | `watch_stream`, `probe` | calls that several workloads make |
 //! | `cgroup`, `page_cache` | memory pressure |
 //! | `table`, `chart` | the result |
 
@@ -19,7 +19,6 @@ mod cluster;
 mod command;
 mod page_cache;
 mod probe;
-mod requests;
 mod run;
 mod table;
 mod watch_stream;

@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -126,10 +125,7 @@ impl Run {
 
     /// The server with `flag=value` if its help lists the flag, or else unchanged.
     pub(super) fn with_optional_flag(&self, flag: &str, value: &str) -> Result<ServerCommand> {
-        let program = &self.server.command[0];
-        let help = Command::new(program).arg("--help").output();
-        let help = help.with_context(|| format!("cannot start {program}"))?;
-        if String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains(flag) {
+        if self.server.supports(flag)? {
             return Ok(self.server.with_flags(&[format!("{flag}={value}")]));
         }
         self.log(&format!("runs without {flag}"));

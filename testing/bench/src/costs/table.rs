@@ -2,6 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
+use crate::grid;
 use crate::report::rounded;
 
 /// Less is better in every unit.
@@ -113,21 +114,11 @@ impl Table {
     }
 
     pub(super) fn text(&self) -> String {
-        let grid = self.grid();
-        let pad = |(column, text): (usize, &String)| {
-            let width = grid.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
-            if column < 2 { format!("{text:<width$}") } else { format!("{text:>width$}") }
-        };
-        let line = |line: &Vec<_>| line.iter().enumerate().map(pad).collect::<Vec<_>>().join("  ");
-        self.with_summary(grid.iter().map(line).collect())
+        self.with_summary(grid::aligned(&self.grid()))
     }
 
     pub(super) fn markdown(&self) -> String {
-        let grid = self.grid();
-        let mut lines: Vec<_> =
-            grid.iter().map(|line| format!("| {} |", line.join(" | "))).collect();
-        lines.insert(1, format!("|---|---|{}", "--:|".repeat(grid[0].len() - 2)));
-        self.with_summary(lines)
+        self.with_summary(grid::markdown(&self.grid()))
     }
 
     /// The heading and the rows.

@@ -6,8 +6,8 @@ use prost::Message as _;
 use retcd_api::etcdserverpb::watch_request::RequestUnion;
 use retcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 
-use super::requests::{check_count, under};
 use crate::client::{Channel, Method, Stream};
+use crate::requests::{check_count, under};
 
 /// Unconfirmed creations on a stream. The limit keeps thousands of tiny frames from queueing up.
 const CREATIONS_IN_FLIGHT: u64 = 50;

@@ -13,10 +13,10 @@ use retcd_api::etcdserverpb::{
 use tokio::try_join;
 
 use crate::client::{Channel, Method};
-use crate::costs::requests::{CLIENTS, check_count, get, key, put, repeat, under};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::Cpu;
 use crate::process::ServerCommand;
+use crate::requests::{CLIENTS, check_count, get, key, put, repeat, under};
 
 pub(super) const WORKLOADS: &[Workload] = &[
     Workload {

@@ -7,13 +7,13 @@ use anyhow::Result;
 use retcd_api::etcdserverpb::request_op::Request;
 use tokio::time::sleep;
 
-use super::pods::{PODS, pod, random_gets};
+use super::pods::{PODS, random_gets};
 use crate::client::{CallError, Channel, Method};
 use crate::costs::cgroup::Cgroup;
 use crate::costs::cluster::Cluster;
-use crate::costs::requests::{check_count, repeat, txn};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Count, Cpu, Kib, Mib, Seconds};
+use crate::requests::{check_count, pod, repeat, txn};
 
 pub(crate) const NAME: &str = "beyond-memory";
 

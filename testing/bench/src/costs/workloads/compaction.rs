@@ -7,10 +7,10 @@ use retcd_api::etcdserverpb::PutRequest;
 
 use crate::client::{Channel, Method};
 use crate::costs::probe;
-use crate::costs::requests::{check_count, key, noise, put, repeat, under};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Cpu, Mib, Millis, Seconds};
 use crate::keys::Random;
+use crate::requests::{check_count, key, noise, put, repeat, under};
 
 pub(super) const WORKLOADS: &[Workload] = &[
     Workload {

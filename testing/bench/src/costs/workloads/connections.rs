@@ -10,11 +10,11 @@ use tokio::time::sleep;
 use crate::certificates::Certificates;
 use crate::client::Method;
 use crate::conditions::Conditions;
-use crate::costs::requests::{CLIENTS, put, repeat};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Cpu, Mib};
 use crate::costs::watch_stream::{WatchStream, watch};
 use crate::process::Instance;
+use crate::requests::{CLIENTS, put, repeat};
 
 pub(super) const WORKLOADS: &[Workload] = &[
     Workload {

@@ -8,10 +8,10 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::time::sleep;
 
 use crate::client::Method;
-use crate::costs::requests::{check_count, put, repeat};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Cpu, Mib};
 use crate::costs::watch_stream::{WatchStream, watch};
+use crate::requests::{check_count, put, repeat};
 
 pub(super) const WORKLOADS: &[Workload] = &[
     Workload {

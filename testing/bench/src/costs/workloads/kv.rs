@@ -4,10 +4,10 @@ use anyhow::{Result, ensure};
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
 
 use crate::client::Method;
-use crate::costs::requests::{CLIENTS, get, key, noise, put, repeat, under};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Cpu, Kib, Mib};
 use crate::keys::Random;
+use crate::requests::{CLIENTS, get, key, noise, put, repeat, under};
 
 pub(super) const WORKLOADS: &[Workload] = &[
     Workload {

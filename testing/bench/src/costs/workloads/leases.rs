@@ -9,10 +9,10 @@ use retcd_api::etcdserverpb::{
 };
 
 use crate::client::Method;
-use crate::costs::requests::{CLIENTS, check_count, put, repeat, under, until};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::Cpu;
 use crate::costs::watch_stream::{WatchStream, watch};
+use crate::requests::{CLIENTS, check_count, put, repeat, under, until};
 
 pub(super) const WORKLOADS: &[Workload] = &[
     Workload {

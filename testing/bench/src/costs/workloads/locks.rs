@@ -11,9 +11,9 @@ use retcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 
 use crate::client::{Channel, Method};
 use crate::costs::probe;
-use crate::costs::requests::{CLIENTS, check_count, get, put, repeat, txn, under, until};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Cpu, Millis};
+use crate::requests::{CLIENTS, check_count, get, put, repeat, txn, under, until};
 
 pub(super) const WORKLOADS: &[Workload] = &[
     Workload {

@@ -7,19 +7,18 @@ use anyhow::{Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use prost::Message as _;
 use retcd_api::etcdserverpb::{
-    DefragmentRequest, HashKvRequest, HashKvResponse, PutRequest, RangeStreamResponse,
-    WatchCreateRequest,
+    DefragmentRequest, HashKvRequest, HashKvResponse, RangeStreamResponse, WatchCreateRequest,
 };
 use tokio::try_join;
 
 use super::snapshot;
 use crate::client::{Channel, Method};
 use crate::costs::cluster::Cluster;
-use crate::costs::requests::{CLIENTS, check_count, get, noise, repeat, under};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Cpu, Kib, Mib, Seconds};
 use crate::costs::watch_stream::{WatchStream, watch};
 use crate::keys::Random;
+use crate::requests::{CLIENTS, check_count, get, noise, pod, repeat, under};
 use crate::workload::kubernetes::object::Name;
 
 pub(super) const WORKLOADS: &[Workload] = &[
@@ -57,20 +56,6 @@ pub(super) const WORKLOADS: &[Workload] = &[
 ];
 
 pub(super) const PODS: &str = "/registry/pods/";
-
-/// A pod with additional unique text, so that a database compresses to about a quarter.
-pub(super) fn pod(number: u64) -> PutRequest {
-    let name = Name::pod(number);
-    let mut value = Vec::from(name.value(0));
-    let unique = noise(number, value.len() / 4);
-    // The first part has the metadata.
-    for (part, digits) in value.chunks_exact_mut(256).skip(1).zip(unique.chunks(64)) {
-        for (byte, digit) in part.iter_mut().zip(digits) {
-            *byte = b"0123456789abcdef"[usize::from(digit & 15)];
-        }
-    }
-    PutRequest { key: name.key(), value: value.into(), ..PutRequest::default() }
-}
 
 /// Reads `count` random pods of the first `pods`.
 pub(super) async fn random_gets(client: &Channel, count: u64, pods: u64) -> Result<()> {

@@ -6,10 +6,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::client::{Channel, Method};
-use crate::costs::requests::{check_count, key, put, repeat};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Cpu, Mib};
 use crate::report::mib;
+use crate::requests::{check_count, key, put, repeat};
 
 pub(super) const WORKLOADS: &[Workload] = &[Workload {
     name: "follower",

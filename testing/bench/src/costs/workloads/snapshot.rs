@@ -14,10 +14,10 @@ use retcd_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use crate::client::Method;
 use crate::conditions::Conditions;
 use crate::costs::cluster::Cluster;
-use crate::costs::requests::check_count;
 use crate::costs::run::Run;
 use crate::process::Instance;
 use crate::report::mib;
+use crate::requests::check_count;
 
 /// The cluster must have as many keys under `prefix` as the size of the run.
 pub(super) async fn save_and_restore(run: &Run, cluster: &Cluster, prefix: &str) -> Result<()> {

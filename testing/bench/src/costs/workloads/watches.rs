@@ -9,10 +9,10 @@ use tokio::time::{sleep, timeout};
 use tokio::try_join;
 
 use crate::client::{Channel, Method, Windows};
-use crate::costs::requests::{check_count, put, repeat};
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Count, Cpu, Mib};
 use crate::costs::watch_stream::{WatchStream, watch};
+use crate::requests::{check_count, put, repeat};
 
 pub(super) const WORKLOADS: &[Workload] = &[
     Workload {

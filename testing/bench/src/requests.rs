@@ -16,19 +16,20 @@ use retcd_api::etcdserverpb::{
 use crate::client::{CallError, Channel, Method};
 use crate::keys::Random;
 use crate::wire::count_field;
+use crate::workload::kubernetes::object::Name;
 
 /// Concurrent callers, unless a workload needs another number.
-pub(super) const CLIENTS: u64 = 64;
+pub(crate) const CLIENTS: u64 = 64;
 /// With values of up to 10 kB, a transaction stays within the default request limit.
 const PUTS_PER_TXN: u64 = 100;
 const OUT_OF_RANGE: u32 = 11;
 
-pub(super) fn key(prefix: &str, number: u64) -> Bytes {
+pub(crate) fn key(prefix: &str, number: u64) -> Bytes {
     format!("{prefix}{number:08}").into()
 }
 
 /// Incompressible bytes that differ for each seed.
-pub(super) fn noise(seed: u64, size: usize) -> Bytes {
+pub(crate) fn noise(seed: u64, size: usize) -> Bytes {
     // The sequences of neighbouring seeds overlap, so the seed is scrambled first.
     let mut random = Random::new(Random::new(seed).next());
     let mut bytes = vec![0; size];
@@ -39,31 +40,45 @@ pub(super) fn noise(seed: u64, size: usize) -> Bytes {
 }
 
 /// A put of the key with this number, and an incompressible value.
-pub(super) fn put(prefix: &str, number: u64, size: usize) -> PutRequest {
+pub(crate) fn put(prefix: &str, number: u64, size: usize) -> PutRequest {
     PutRequest { key: key(prefix, number), value: noise(number, size), ..PutRequest::default() }
 }
 
-pub(super) fn get(key: Bytes) -> RangeRequest {
+/// A pod with additional unique text, so that a database compresses to about a quarter.
+pub(crate) fn pod(number: u64) -> PutRequest {
+    let name = Name::pod(number);
+    let mut value = Vec::from(name.value(0));
+    let unique = noise(number, value.len() / 4);
+    // The first part has the metadata.
+    for (part, digits) in value.chunks_exact_mut(256).skip(1).zip(unique.chunks(64)) {
+        for (byte, digit) in part.iter_mut().zip(digits) {
+            *byte = b"0123456789abcdef"[usize::from(digit & 15)];
+        }
+    }
+    PutRequest { key: name.key(), value: value.into(), ..PutRequest::default() }
+}
+
+pub(crate) fn get(key: Bytes) -> RangeRequest {
     RangeRequest { key, ..RangeRequest::default() }
 }
 
-pub(super) fn under(prefix: &str) -> RangeRequest {
+pub(crate) fn under(prefix: &str) -> RangeRequest {
     let range_end = retcd_api::prefix_end(prefix.as_bytes()).unwrap_or_default().into();
     RangeRequest { range_end, ..get(prefix.to_owned().into()) }
 }
 
-pub(super) fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
+pub(crate) fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
     let success = requests.into_iter().map(|request| RequestOp { request: Some(request) });
     TxnRequest { success: success.collect(), ..TxnRequest::default() }
 }
 
-pub(super) fn check_count(what: &str, found: u64, expected: u64) -> Result<()> {
+pub(crate) fn check_count(what: &str, found: u64, expected: u64) -> Result<()> {
     ensure!(found == expected, "expected {expected} {what}, found {found}");
     Ok(())
 }
 
 /// Runs `work` for each number in `0..count`, `clients` at a time.
-pub(super) async fn repeat(
+pub(crate) async fn repeat(
     count: u64,
     clients: u64,
     work: impl AsyncFn(u64) -> Result<()>,
@@ -79,7 +94,7 @@ pub(super) async fn repeat(
 }
 
 /// Polls a condition. The run's timeout is the deadline.
-pub(super) async fn until(condition: impl AsyncFn() -> Result<bool>) -> Result<()> {
+pub(crate) async fn until(condition: impl AsyncFn() -> Result<bool>) -> Result<()> {
     while !condition().await? {
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -88,7 +103,7 @@ pub(super) async fn until(condition: impl AsyncFn() -> Result<bool>) -> Result<(
 
 /// Calls through a shared reference, so that concurrent callers can use one connection.
 impl Channel {
-    pub(super) async fn request<A: Message + Default>(
+    pub(crate) async fn request<A: Message + Default>(
         &self,
         method: Method,
         request: &impl Message,
@@ -98,19 +113,19 @@ impl Channel {
     }
 
     /// Makes a call that must succeed, and discards the response.
-    pub(super) async fn send(&self, method: Method, request: &impl Message) -> Result<()> {
+    pub(crate) async fn send(&self, method: Method, request: &impl Message) -> Result<()> {
         self.request(method, request).await
     }
 
     /// Makes `count` single puts, and checks that each created a revision.
-    pub(super) async fn puts(&self, count: u64, put: impl Fn(u64) -> PutRequest) -> Result<()> {
+    pub(crate) async fn puts(&self, count: u64, put: impl Fn(u64) -> PutRequest) -> Result<()> {
         let before = self.revision().await?;
         repeat(count, CLIENTS, async |n| self.send(Method::Put, &put(n)).await).await?;
         check_count("revisions", (self.revision().await? - before) as u64, count)
     }
 
     /// Makes `count` puts in transactions, and checks that each transaction created a revision.
-    pub(super) async fn load(&self, count: u64, put: impl Fn(u64) -> PutRequest) -> Result<()> {
+    pub(crate) async fn load(&self, count: u64, put: impl Fn(u64) -> PutRequest) -> Result<()> {
         let (before, txns) = (self.revision().await?, count.div_ceil(PUTS_PER_TXN));
         let write = async |n| {
             let numbers = n * PUTS_PER_TXN..count.min((n + 1) * PUTS_PER_TXN);
@@ -121,18 +136,18 @@ impl Channel {
     }
 
     /// Reads a range that must return so many keys.
-    pub(super) async fn read(&self, range: &RangeRequest, keys: u64) -> Result<()> {
+    pub(crate) async fn read(&self, range: &RangeRequest, keys: u64) -> Result<()> {
         let response = self.clone().call(Method::Range, range).await?;
         check_count("keys", count_field(&response, 2).context("invalid response")?, keys)
     }
 
-    pub(super) async fn count(&self, prefix: &str) -> Result<u64> {
+    pub(crate) async fn count(&self, prefix: &str) -> Result<u64> {
         let range = RangeRequest { count_only: true, ..under(prefix) };
         Ok(self.request::<RangeResponse>(Method::Range, &range).await?.count as u64)
     }
 
     /// Lists a prefix of so many keys in pages at one revision, as Kubernetes does.
-    pub(super) async fn list(&self, prefix: &str, keys: u64) -> Result<()> {
+    pub(crate) async fn list(&self, prefix: &str, keys: u64) -> Result<()> {
         let revision = self.revision().await?;
         let (mut range, mut found) = (RangeRequest { limit: 500, revision, ..under(prefix) }, 0);
         loop {
@@ -146,20 +161,20 @@ impl Channel {
     }
 
     /// Deletes a range that must have so many keys.
-    pub(super) async fn delete(&self, range: RangeRequest, keys: u64) -> Result<()> {
+    pub(crate) async fn delete(&self, range: RangeRequest, keys: u64) -> Result<()> {
         let RangeRequest { key, range_end, .. } = range;
         let request = DeleteRangeRequest { key, range_end, prev_kv: false };
         let response: DeleteRangeResponse = self.request(Method::DeleteRange, &request).await?;
         check_count("deleted keys", response.deleted as u64, keys)
     }
 
-    pub(super) async fn revision(&self) -> Result<i64> {
+    pub(crate) async fn revision(&self) -> Result<i64> {
         let response: RangeResponse = self.request(Method::Range, &get("/none".into())).await?;
         Ok(response.header.context("a response has no header")?.revision)
     }
 
     /// Compacts all history, and waits until it is removed from the database.
-    pub(super) async fn compact(&self) -> Result<()> {
+    pub(crate) async fn compact(&self) -> Result<()> {
         let revision = self.revision().await?;
         self.send(Method::Compact, &CompactionRequest { revision, physical: true }).await?;
         let old = RangeRequest { revision: revision - 1, ..get("/none".into()) };
@@ -170,7 +185,7 @@ impl Channel {
     }
 
     /// Grants a lease that outlasts the run.
-    pub(super) async fn grant(&self, id: i64) -> Result<()> {
+    pub(crate) async fn grant(&self, id: i64) -> Result<()> {
         self.send(Method::LeaseGrant, &LeaseGrantRequest { ttl: 3_600, id }).await
     }
 }
