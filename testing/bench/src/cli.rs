@@ -18,6 +18,7 @@ use crate::keys::KeySpace;
 use crate::process::{Instance, Memory, Server, memory};
 use crate::report::{Report, describe};
 use crate::role::Role;
+use crate::size::Size;
 use crate::workload::compaction::Compact;
 use crate::workload::delete::Delete;
 use crate::workload::floor::Floor;
@@ -51,7 +52,7 @@ pub(crate) struct Cli {
 pub(crate) enum Output {
     Table,
     Json,
-    /// Only for `costs`
+    /// Only for `costs` and `size`
     Markdown,
 }
 
@@ -63,6 +64,8 @@ pub(crate) enum Command {
     Compare(Compare),
     /// Measure what many workloads cost two servers, at a usual size and at ten times that
     Costs(Costs),
+    /// Load three members with a large data set, then restart, replace and maintain them under writes
+    Size(Size),
     /// Inject a delay; started by `compare`
     #[command(subcommand, hide = true)]
     Inject(Injection),

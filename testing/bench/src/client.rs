@@ -62,10 +62,14 @@ pub(crate) enum Method {
     RoleGrantPermission,
     Lock,
     Unlock,
+    MemberAdd,
+    MemberRemove,
+    MemberPromote,
+    MoveLeader,
 }
 
 impl Method {
-    const PATHS: [(Method, &'static str); 24] = [
+    const PATHS: [(Method, &'static str); 28] = [
         (Method::Range, "/etcdserverpb.KV/Range"),
         (Method::RangeStream, "/etcdserverpb.KV/RangeStream"),
         (Method::Put, "/etcdserverpb.KV/Put"),
@@ -90,6 +94,10 @@ impl Method {
         (Method::RoleGrantPermission, "/etcdserverpb.Auth/RoleGrantPermission"),
         (Method::Lock, "/v3lockpb.Lock/Lock"),
         (Method::Unlock, "/v3lockpb.Lock/Unlock"),
+        (Method::MemberAdd, "/etcdserverpb.Cluster/MemberAdd"),
+        (Method::MemberRemove, "/etcdserverpb.Cluster/MemberRemove"),
+        (Method::MemberPromote, "/etcdserverpb.Cluster/MemberPromote"),
+        (Method::MoveLeader, "/etcdserverpb.Maintenance/MoveLeader"),
     ];
 }
 

@@ -12,6 +12,7 @@
 //! | `report`, `grid` | metrics and their output |
 //! | `compare`, `suite` | compares two servers; the list of workloads for that |
 //! | `costs` | compares the CPU time, memory and I/O of two servers for fixed amounts of work |
+//! | `size` | routine operations on a large cluster, under writes |
 //! | `conditions`, `delay`, `certificates` | the delays and TLS of a comparison |
 //!
 //! The speed of a machine changes within minutes, so measurements at different times are hard to compare. Therefore
@@ -45,6 +46,7 @@ mod process;
 mod report;
 mod requests;
 mod role;
+mod size;
 mod suite;
 mod wire;
 mod workload;
@@ -73,8 +75,9 @@ fn main() -> ExitCode {
 /// Runs a command. Returns whether all requests succeeded.
 fn run(cli: &Cli) -> Result<bool> {
     ensure!(
-        cli.output != Output::Markdown || matches!(cli.command, Command::Costs(_)),
-        "only `costs` supports --output markdown"
+        cli.output != Output::Markdown
+            || matches!(cli.command, Command::Costs(_) | Command::Size(_)),
+        "only `costs` and `size` support --output markdown"
     );
     match &cli.command {
         Command::Measure(measure) => {
@@ -91,6 +94,7 @@ fn run(cli: &Cli) -> Result<bool> {
             Ok(comparison.errors() == 0)
         }
         Command::Costs(costs) => costs.run(cli.output),
+        Command::Size(size) => size.run(cli.output),
         Command::Inject(injection) => Injector::run(*injection).map(|()| true),
     }
 }

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
 }
 
 /// The memory of a process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Memory {
     /// All resident pages, including those of mapped files, which the kernel can free at any time.
     pub(crate) rss_bytes: u64,
@@ -342,7 +342,15 @@ impl Instance {
         self.dir.path().join("data").to_string_lossy().into_owned()
     }
 
-    fn log(&self) -> PathBuf {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn peer_url(&self) -> &str {
+        &self.advertised_peer_url
+    }
+
+    pub(crate) fn log(&self) -> PathBuf {
         self.dir.path().join("server.log")
     }
 }
@@ -448,10 +456,25 @@ impl Server {
     }
 
     fn did_not_start(&self) -> String {
+        format!("{} did not start; its log ends with\n{}", self.name, self.log_tail())
+    }
+
+    pub(crate) fn log_tail(&self) -> String {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<_> = log.lines().rev().take(10).collect();
-        let tail = lines.into_iter().rev().collect::<Vec<_>>().join("\n");
-        format!("{} did not start; its log ends with\n{tail}", self.name)
+        lines.into_iter().rev().collect::<Vec<_>>().join("\n")
+    }
+
+    /// `None` while the process runs.
+    pub(crate) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
+        Ok(self.child.try_wait()?)
+    }
+
+    /// Sends SIGTERM without waiting for the exit.
+    pub(crate) fn terminate(&self) -> Result<()> {
+        let pid = i32::try_from(self.pid()).ok().and_then(rustix::process::Pid::from_raw);
+        let pid = pid.ok_or_else(|| anyhow!("process id {} is out of range", self.pid()))?;
+        Ok(rustix::process::kill_process(pid, rustix::process::Signal::TERM)?)
     }
 
     /// Stops the server by SIGTERM, and waits until it has ended.
@@ -461,11 +484,7 @@ impl Server {
 
     /// Stops the members of a cluster at the same time: the last ones could not stop in order without a majority.
     pub(crate) fn stop_cluster(servers: Vec<Server>) -> Result<()> {
-        for server in &servers {
-            let pid = i32::try_from(server.pid()).ok().and_then(rustix::process::Pid::from_raw);
-            let pid = pid.ok_or_else(|| anyhow!("process id {} is out of range", server.pid()))?;
-            rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
-        }
+        servers.iter().try_for_each(Server::terminate)?;
         let begun = Instant::now();
         for mut server in servers {
             while server.child.try_wait()?.is_none() {

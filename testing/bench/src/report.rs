@@ -421,7 +421,7 @@ fn quantiles(latencies: &Histogram<u64>) -> [(Metric, f64); 6] {
     ]
 }
 
-fn millis(nanos: u64) -> f64 {
+pub(crate) fn millis(nanos: u64) -> f64 {
     nanos as f64 / 1e6
 }
 

@@ -219,6 +219,39 @@ fn a_refused_connection_is_an_error() {
     assert!(text.contains(&format!("cannot connect to {endpoint}")), "{text}");
 }
 
+fn size(arguments: &[&str]) -> Output {
+    let data = tempfile::tempdir().unwrap();
+    let output = Command::new(binary("etcd-bench"))
+        .args(["size", "-o", "json", "--baseline", "200ms", "--server"])
+        .arg(format!("retcd={} --unsafe-no-fsync", binary("etcd").display()))
+        .args(arguments)
+        .arg("--dir")
+        .arg(data.path())
+        .output()
+        .unwrap();
+    assert_eq!(data.path().read_dir().unwrap().count(), 0, "the data is deleted");
+    output
+}
+
+#[test]
+fn a_size_run_takes_every_step_under_writes() {
+    let table = json(&size(&["--keys", "5000"]));
+    let rows = table["rows"].as_array().unwrap();
+    for step in ["baseline", "restart", "replace", "compact", "hash", "snapshot", "backup"] {
+        assert!(rows.iter().any(|row| row["step"] == step), "no {step} in {table:#}");
+    }
+    assert!(rows.iter().any(|row| row["writes"].as_u64().unwrap() > 0), "{table:#}");
+    assert_eq!(table["hashes"].as_array().unwrap().len(), 3);
+}
+
+#[test]
+fn a_size_run_checks_the_disk_space_first() {
+    let output = size(&["--pods-gb", "1000000"]);
+    assert!(!output.status.success());
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(text.contains("GB of disk space, but"), "{text}");
+}
+
 #[test]
 fn the_floor_needs_no_server() {
     let data = tempfile::tempdir().unwrap();
