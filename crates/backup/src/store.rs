@@ -9,6 +9,7 @@ pub(crate) mod profile;
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -42,6 +43,14 @@ pub struct Store {
     /// That of both which has the backup, once there is one.
     found_root: Arc<OnceLock<Path>>,
     location: String,
+    reads: Arc<Reads>,
+}
+
+/// The progress of a verification or a replay.
+#[derive(Debug, Default)]
+struct Reads {
+    done_bytes: AtomicU64,
+    expected_bytes: AtomicU64,
 }
 
 #[derive(Debug, Clone)]
@@ -117,11 +126,25 @@ impl Store {
         location: String,
     ) -> Self {
         let connection = Arc::new(connection);
-        Store { connection, root, earlier_root, found_root: Arc::default(), location }
+        let (found_root, reads) = Default::default();
+        Store { connection, root, earlier_root, found_root, location, reads }
     }
 
     pub fn location(&self) -> &str {
         &self.location
+    }
+
+    /// The bytes that the current verification or replay has read, and about how many it needs.
+    /// The second is 0 before the first of them begins.
+    pub fn read_progress(&self) -> (u64, u64) {
+        let Reads { done_bytes, expected_bytes } = &*self.reads;
+        (done_bytes.load(Ordering::Relaxed), expected_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Restarts [`Store::read_progress`].
+    pub(crate) fn expect_reads(&self, bytes: u64) {
+        self.reads.done_bytes.store(0, Ordering::Relaxed);
+        self.reads.expected_bytes.store(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn is_directory(&self) -> bool {
@@ -172,7 +195,11 @@ impl Store {
             .request(|objects| async move { objects.get(path).await?.bytes().await });
         match read.await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            read => read.map(Some).map_err(self.error("read", name)),
+            Err(error) => Err(self.error("read", name)(error)),
+            Ok(content) => {
+                self.reads.done_bytes.fetch_add(content.len() as u64, Ordering::Relaxed);
+                Ok(Some(content))
+            }
         }
     }
 

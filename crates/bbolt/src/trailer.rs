@@ -40,13 +40,21 @@ pub const fn is_present(size_bytes: u64) -> bool {
 /// # Errors
 /// [`Error::Missing`] by size, as [`is_present`]; [`Error::Mismatch`]; I/O.
 pub fn verify_sha256_trailer(path: &Path) -> Result<u64, Error> {
+    verify_with_progress(path, &mut |_| {})
+}
+
+/// As [`verify_sha256_trailer`]. `on_read` gets the number of bytes that were read so far.
+///
+/// # Errors
+/// See there.
+pub fn verify_with_progress(path: &Path, on_read: &mut dyn FnMut(u64)) -> Result<u64, Error> {
     let mut file = std::fs::File::open(path)?;
     let size_bytes = file.metadata()?.len();
     if !is_present(size_bytes) {
         return Err(Error::Missing { size_bytes });
     }
     let database_bytes = size_bytes - TRAILER_BYTES;
-    let found = digest_of(&mut file, database_bytes)?;
+    let found = digest_of(&mut file, database_bytes, on_read)?;
     let mut expected = [0; 32];
     file.read_exact(&mut expected)?;
     if expected != found {
@@ -55,7 +63,7 @@ pub fn verify_sha256_trailer(path: &Path) -> Result<u64, Error> {
     Ok(database_bytes)
 }
 
-fn digest_of(file: &mut impl Read, len: u64) -> io::Result<[u8; 32]> {
+fn digest_of(file: &mut impl Read, len: u64, on_read: &mut dyn FnMut(u64)) -> io::Result<[u8; 32]> {
     let mut hash = Context::new(&SHA256);
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut left = len;
@@ -64,6 +72,7 @@ fn digest_of(file: &mut impl Read, len: u64) -> io::Result<[u8; 32]> {
         file.read_exact(&mut buffer[..part])?;
         hash.update(&buffer[..part]);
         left -= part as u64;
+        on_read(len - left);
     }
     Ok(hash.finish().as_ref().try_into().expect("a SHA-256 digest has 32 bytes"))
 }

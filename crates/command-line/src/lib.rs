@@ -61,7 +61,8 @@ pub fn text_for_stdout(text: &str) -> Cow<'_, str> {
 
 /// Writes to stderr in one piece, with bidirectional controls escaped on a terminal.
 pub fn write_err(bytes: &[u8]) {
-    let mut stderr = std::io::stderr();
+    let mut stderr = std::io::stderr().lock();
+    progress::erase(&mut stderr);
     let is_escaped = !bytes.is_ascii() && stderr.is_terminal();
     let bytes = if is_escaped { bidi::escape_bytes(bytes) } else { bytes.into() };
     // An error on stderr cannot be reported.

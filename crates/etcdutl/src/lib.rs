@@ -6,7 +6,7 @@
 //! ```text
 //!   commands/   one file per command        file.rs    opens and locks database files
 //!   print.rs    results in all formats      log.rs     log lines on stderr
-//!   growth.rs   progress of long work       manual.rs  the man pages
+//!   progress.rs progress of long work       manual.rs  the man pages
 //!   unfinished.rs  directories that are removed if a signal ends the command
 //! ```
 //!
@@ -15,12 +15,12 @@
 
 mod commands;
 mod file;
-mod growth;
 mod keys;
 mod log;
 #[cfg(test)]
 mod manual;
 mod print;
+mod progress;
 mod unfinished;
 
 use std::os::unix::ffi::OsStringExt;

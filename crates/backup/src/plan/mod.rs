@@ -271,6 +271,18 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// About how much a replay from `start` to `target` reads.
+    pub(crate) fn replay_bytes(&self, start: Start, target: Target) -> u64 {
+        let (first, last) = (start.position().index, self.bound_of(target));
+        let log = self.usable.log.iter();
+        let log = log.filter(|it| it.name.last.index > first && it.name.before.index < last);
+        let copy_bytes = match start {
+            Start::Empty => 0,
+            Start::Copy(copy) => copy.bytes,
+        };
+        copy_bytes + log.map(|object| object.bytes).sum::<u64>()
+    }
+
     pub(crate) fn take_unanswered_read(&mut self) -> Option<Error> {
         let is_unanswered = |it: &Error| matches!(it, Error::Store { .. }) && !it.is_refusal();
         let at =

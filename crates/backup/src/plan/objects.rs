@@ -32,6 +32,7 @@ impl<'a> Plan<'a> {
     /// The store does not answer. Unusable objects become [`faults`](Self::faults).
     pub(super) async fn check_all(&mut self) -> Result<(), Error> {
         self.check_manifests().await?;
+        self.store.expect_reads(self.usable.bytes());
         let (end, mut copies, mut log) = (self.known_end(), BTreeSet::new(), BTreeSet::new());
         // Objects that upkeep has removed meanwhile have replacements, which need a check too.
         loop {

@@ -53,6 +53,7 @@ pub(super) async fn replay<'k>(
         if plan.start_for(target) != Some(start) {
             continue;
         }
+        plan.store.expect_reads(plan.replay_bytes(start, target));
         let Some(mut replay) = load(plan, start, work).await? else { continue };
         replay.learner_limit = LearnerLimit::guessing(guesses[0]);
         let mut state = State::new(replay, start, plan.proof(), key)?;

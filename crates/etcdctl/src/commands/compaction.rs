@@ -5,6 +5,7 @@ use retcd_api::etcdserverpb::CompactionRequest;
 use crate::failure;
 use crate::print::write_out;
 use crate::session::Session;
+use retcd_command_line::progress::Ticker;
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::number::parse_int;
@@ -24,8 +25,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         .map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
     let session = Session::open(invocation)?;
     let request = CompactionRequest { revision, physical: invocation.flags.bool("physical") };
+    let ticker = Ticker::elapsed("compaction");
     session
         .block_on(session.client().compact(request))
         .map_err(|error| failure::request(&error))?;
+    drop(ticker);
     write_out(format!("compacted revision {revision}\n").as_bytes())
 }

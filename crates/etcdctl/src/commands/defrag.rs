@@ -9,7 +9,7 @@ use crate::failure::last_attempt;
 use crate::log;
 use crate::print::write_out;
 use crate::session::Session;
-use retcd_command_line::progress::{Progress, Unit};
+use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::duration;
@@ -30,13 +30,14 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let is_cluster = session.flags.bool(CLUSTER.name);
     let mut has_failed = false;
     let endpoints = endpoints(&session, is_cluster)?;
-    let mut progress = Progress::new("defrag", Unit::Of("members"), endpoints.len() as u64);
+    let ticker = Ticker::new(Progress::new("defrag", Unit::Of("members"), endpoints.len() as u64));
     for endpoint in endpoints {
         let client =
             session.client_of(&endpoint).map_err(|error| Failure::bad_args(error.to_string()))?;
         let start = Instant::now();
         let result = session.block_on(client.defragment());
         let took = duration::format(start.elapsed());
+        let mut progress = ticker.progress();
         progress.hide();
         match result {
             Ok(_) => write_out(

@@ -1,7 +1,6 @@
 //! `doctor`: examines a cluster and reports its problems.
 
 use std::io::IsTerminal;
-use std::time::Duration;
 
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, window};
 use retcd_go_format::os_error;
@@ -42,8 +41,6 @@ pub(super) const COMMAND: Command = Command {
 
 const EXIT_WARNING: Exit = Exit::Child(6);
 const EXIT_CRITICAL: Exit = Exit::Child(7);
-/// Without `--command-timeout`. Hashing a large database takes longer than a short command.
-const HASH_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.args.is_empty() {
@@ -57,8 +54,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     // A login needs a quorum. Metrics and certificates are readable without one.
     let login_error = session.log_in().err();
-    let hash_timeout =
-        if session.is_timeout_given() { session.command_timeout() } else { HASH_TIMEOUT };
+    let hash_timeout = session.is_timeout_given().then(|| session.command_timeout());
     let (connector, flags) = (session.connector(), &invocation.flags);
     let mut facts = session.block_on(doctor::collect(connector, &lost));
     for id in lost.iter().filter(|id| facts.member(**id).is_none()) {

@@ -23,6 +23,7 @@ use crate::print::{
 };
 use crate::session::Session;
 use crate::survey::{self, Surveyor};
+use retcd_command_line::progress::Ticker;
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 
@@ -259,7 +260,10 @@ async fn notices(client: &Client) -> Vec<String> {
 fn hash_kv(invocation: &Invocation) -> Result<(), Failure> {
     let revision = invocation.flags.int("rev");
     let session = Session::open(invocation)?;
-    let hash = async |client: Client| client.hash_kv(revision).await;
+    let hash = async |client: Client| {
+        let _ticker = Ticker::elapsed("hashkv");
+        client.hash_kv(revision).await
+    };
     let (all, failure) = call_each(&session, "hash", hash)?;
     session.print(&Reply::EndpointHashKv(&all))?;
     failure.map_or(Ok(()), Err)

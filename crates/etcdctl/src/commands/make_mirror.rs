@@ -168,8 +168,11 @@ impl Mirror {
     async fn copy(&mut self) -> Result<i64, Failure> {
         let refused = |error: Error| failure::request(&error);
         let mut pages = self.source.range_pages(Get::prefix(self.keys.prefix.clone()));
-        let mut writes = JoinSet::new();
+        let (mut writes, mut keys) = (JoinSet::new(), None);
         while let Some(page) = pages.next().await.map_err(refused)? {
+            // Each page counts the keys from its first one to the end.
+            keys = keys.or_else(|| u64::try_from(page.count).ok());
+            self.total.progress.set_share(self.total.count, keys.unwrap_or(0));
             for kv in page.kvs {
                 if writes.len() == WRITES_MAX {
                     self.finish_one(&mut writes).await?;
@@ -181,6 +184,7 @@ impl Mirror {
         while !writes.is_empty() {
             self.finish_one(&mut writes).await?;
         }
+        self.total.progress.set_share(0, 0);
         Ok(pages.revision())
     }
 

@@ -13,7 +13,7 @@ mod denial;
 
 use std::sync::{Mutex, PoisonError};
 
-use retcd_command_line::Failure;
+use retcd_command_line::{Failure, write_err};
 use retcd_go_format::bidi;
 use retcd_health::facts::Facts;
 use retcd_health::notes;
@@ -85,8 +85,8 @@ pub(crate) async fn report_delay(connector: Connector, is_waiting: impl Fn() -> 
     let facts = survey::quick(&connector).await.facts;
     if let Some(cause) = notes::cause(&facts).filter(|_| is_waiting()) {
         for line in all_notes(&facts) {
-            eprintln!("{}", bidi::escape(&line));
+            write_err(format!("{}\n", bidi::escape(&line)).as_bytes());
         }
-        eprintln!("Still waiting: {cause}");
+        write_err(format!("Still waiting: {cause}\n").as_bytes());
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use retcd_api::etcdserverpb::RangeRequest;
 use retcd_client::{Client, Consistency, Error, RpcError};
+use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_health::facts::{Facts, Kind, MemberFacts, Missing, Scope};
 use retcd_health::hash_comparison::{Content, Digest, Incomparable};
 
@@ -16,14 +17,19 @@ use crate::survey::endpoint::{client, missing};
 
 /// Each attempt may make every member read its whole database.
 const ATTEMPTS: usize = 4;
+/// The time for the hash of an empty database, without `--command-timeout`.
+const HASH_TIMEOUT_MIN: Duration = Duration::from_secs(120);
+/// Members do not report the progress of a hash, so the time grows with the database. This rate
+/// allows for a slow disk, compressed values and throttling.
+const HASHED_BYTES_PER_SECOND: u64 = 5_000_000;
 
 struct Participant<'a> {
     member: &'a mut MemberFacts,
     client: Client,
 }
 
-/// Sets the digest of each member.
-pub(crate) async fn add_hashes(connector: &Connector, facts: &mut Facts, limit: Duration) {
+/// Sets the digest of each member. Without a `limit`, the time for a hash depends on its size.
+pub(crate) async fn add_hashes(connector: &Connector, facts: &mut Facts, limit: Option<Duration>) {
     facts.request.scope = Scope::Data;
     if facts.hash_cost().is_some() {
         let reason = Missing::because("large etcd members hash only with --hash-large");
@@ -60,7 +66,11 @@ pub(crate) async fn add_hashes(connector: &Connector, facts: &mut Facts, limit: 
             ask_each(&mut all, async |it| it.client.members(Consistency::Linearizable).await).await;
         }
         let mut results = Vec::new();
+        let ticker =
+            Ticker::new(Progress::on_terminal("hash", Unit::Of("members"), all.len() as u64));
         for participant in &all {
+            let database_bytes = participant.member.status().map_or(0, |status| status.db_size);
+            let limit = limit.unwrap_or_else(|| hash_timeout(database_bytes));
             let result = digest(&participant.client, revision, has_quorum, limit).await;
             // That member may still be hashing, so no other one must begin.
             if matches!(result, Err(Error::DeadlineExceeded { .. })) {
@@ -69,6 +79,7 @@ pub(crate) async fn add_hashes(connector: &Connector, facts: &mut Facts, limit: 
                 return give_up(all, &reason);
             }
             results.push(result);
+            ticker.progress().add(1);
         }
         let digests = keep_answering(&mut all, results);
         let digests = match digests.into_iter().collect::<Option<Vec<_>>>() {
@@ -94,6 +105,11 @@ pub(crate) async fn add_hashes(connector: &Connector, facts: &mut Facts, limit: 
         "no other member's hash is available"
     };
     give_up(all, reason);
+}
+
+fn hash_timeout(database_bytes: i64) -> Duration {
+    let bytes = u64::try_from(database_bytes).unwrap_or(0);
+    HASH_TIMEOUT_MIN + Duration::from_secs(bytes / HASHED_BYTES_PER_SECOND)
 }
 
 fn give_up(all: Vec<Participant<'_>>, reason: &str) {
@@ -200,4 +216,15 @@ async fn count_keys(all: &[Participant<'_>], digests: Vec<Digest>) -> Option<Vec
 fn do_all_match(digests: &[Digest]) -> Result<bool, Incomparable> {
     let mut results = digests.iter().flat_map(|a| digests.iter().map(move |b| a.matches(b)));
     results.try_fold(true, |do_match, result| Ok(result? && do_match))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_for_a_hash_grows_with_the_database() {
+        let seconds = [-1, 0, 20_000_000_000].map(|bytes| hash_timeout(bytes).as_secs());
+        assert_eq!(seconds, [120, 120, 4_120]);
+    }
 }

@@ -14,8 +14,7 @@ use super::restore::{
     ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, begin, bumped,
     cluster_at, complete,
 };
-use crate::growth::Growth;
-use crate::{keys, log};
+use crate::{keys, log, progress};
 
 pub(super) const COMMAND: Command = Command {
     operands: "--from <directory or URL> [options]",
@@ -57,9 +56,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let disk_keys = keys::read(invocation)?;
     let (to, member) = begin(invocation)?;
     let database = member.staging().backend_path();
-    let growth = Growth::of("read the backup", &member.staging().snap_dir(), 0);
     let (restored, revisions, same_state) = wait_for(async {
         let store = Store::open(flags.text("from"), false)?;
+        let _ticker = progress::of_backup_restore(&store, &member.staging().snap_dir());
         let mut location = Location::read(&store, keys.as_ref()).await?;
         let revisions = UsedRevisions::at(&location);
         only.map_or(Ok(()), |history| location.select(history))?;
@@ -87,7 +86,6 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         };
         Ok((restored, revisions, same_state))
     })?;
-    drop(growth);
     let Restored { backend, history, point, shortfall, bracket, .. } = restored;
     bracket.into_iter().for_each(log_bracket);
     if let Some(shortfall) = shortfall {

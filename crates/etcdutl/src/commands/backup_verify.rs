@@ -13,7 +13,7 @@ use retcd_storage::encryption;
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
 use crate::unfinished::Scratch;
-use crate::{keys, log};
+use crate::{keys, log, progress};
 
 const RESTORE: Flag = Flag::bool(
     "restore",
@@ -75,7 +75,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let superseded = location.histories.iter().map(|it| location.is_superseded(it));
         let superseded: Vec<bool> = superseded.collect();
         for (surveyed, is_superseded) in location.histories.iter_mut().zip(superseded) {
-            report.add(surveyed, is_superseded, work).await?;
+            report.add(&store, surveyed, is_superseded, work).await?;
         }
         Ok(())
     })?;
@@ -108,6 +108,7 @@ fn staleness(surveyed: &Surveyed<'_>, max_lag: Duration) -> Option<String> {
 impl Report {
     async fn add(
         &mut self,
+        store: &Store,
         surveyed: &mut Surveyed<'_>,
         is_superseded: bool,
         work: Option<Work<'_>>,
@@ -118,7 +119,9 @@ impl Report {
                 .push(format!("cluster {history} cannot be read (--cluster selects another)"));
             return Ok(());
         }
+        let ticker = progress::of_backup_reads("verify", store);
         surveyed.verify().await?;
+        drop(ticker);
         let Surveyed { plan, extent, .. } = &*surveyed;
         if is_superseded
             && extent.spans.is_empty()
@@ -152,6 +155,7 @@ impl Report {
         self.lines.push(format!("cluster {history}: {state}, {gaps} gaps, {bytes}\n"));
         self.damaged_objects += plan.faults().len();
         if let Some(work) = work.filter(|_| shortfall.is_none()) {
+            let _ticker = progress::of_backup_reads("restore", store);
             match prove(plan, work).await {
                 Ok(proof) => self.lines.push(format!(
                     "cluster {history}: restored; matches the cluster's hash at revision {}\n",

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
 use retcd_conversion::rewrite;
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{Layout, is_bbolt};
 
 use crate::file::{lock_dir, lock_to_write, require_exists};
-use crate::growth::Growth;
-use crate::{keys, log};
+use crate::{keys, log, progress};
 
 pub(super) const COMMAND: Command = Command {
     short: "Defragments the storage of a stopped member",
@@ -30,7 +30,8 @@ fn defragment(dir: &Path, invocation: &Invocation) -> Result<(), Failure> {
     require_exists(&path)?;
     let _lock = lock_dir(&layout, invocation)?;
     let size = path.metadata().map_or(0, |file| file.len());
-    let growth = Growth::of("defragmentation", &layout.snap_dir(), size);
+    let written = Progress::new("defragmentation", Unit::Bytes, size).with_upper_bound();
+    let ticker = progress::of_directory(written, &layout.snap_dir());
     let (before, after) = if is_bbolt(&path).map_err(|error| Failure::error(&error))? {
         let _lock = lock_to_write(&path, invocation)?;
         let done = rewrite(&path, None).map_err(|error| Failure::error(&error))?;
@@ -41,7 +42,7 @@ fn defragment(dir: &Path, invocation: &Invocation) -> Result<(), Failure> {
         let done = done.map_err(|error| Failure::error(&error))?;
         (done.before_bytes, done.after_bytes)
     };
-    drop(growth);
+    drop(ticker);
     let (before, after) = (before.to_string(), after.to_string());
     log::info(
         "finished defragmenting directory",

@@ -1,5 +1,6 @@
 //! `export`: converts a data directory of our server to one of etcd's.
 
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::{
     Error, Obstacle, Target, Version, etcd_version_of, export, export_in_place,
@@ -9,9 +10,8 @@ use retcd_storage::encryption::KeyId;
 
 use super::migrate::parse_version;
 use crate::file::{lock_member, require_exists};
-use crate::growth::Growth;
 use crate::unfinished::NewMember;
-use crate::{keys, log};
+use crate::{keys, log, progress};
 
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
@@ -55,11 +55,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let keys = keys::read(invocation)?;
     let (from, _lock) = lock_member(&from, invocation)?;
     let size = from.layout().backend_path().metadata().map_or(0, |file| file.len());
+    let written = Progress::new("export", Unit::Bytes, size);
     let result = if let Some(new) = &new {
-        let _growth = Growth::of("export", &new.staging().snap_dir(), size);
+        let _ticker = progress::of_directory(written, &new.staging().snap_dir());
         export(&from, new.staging(), target, &keys)
     } else {
-        let _growth = Growth::of("export", &to.snap_dir().join("export"), size);
+        let _ticker = progress::of_directory(written, &to.snap_dir().join("export"));
         export_in_place(&from, target, &keys)
     };
     let exported = match result {

@@ -3,6 +3,7 @@
 //! So far the versions differ only in that record: a database of 3.5 has none.
 
 use retcd_api::raftpb::EntryType;
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
 use retcd_conversion::{Version, open_stored, rewrite};
 use retcd_go_format::number::parse_int;
@@ -16,7 +17,7 @@ use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
 use crate::file::{lock_dir, lock_to_write, require_exists};
-use crate::{keys, log};
+use crate::{keys, log, progress};
 
 pub(super) const COMMAND: Command = Command {
     short: "Changes the storage version of a data directory, for another version of etcd",
@@ -63,6 +64,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let value = (target >= Version::V3_6).then(|| target.stored().into_bytes());
     if is_etcds {
         let change = (meta::STORAGE_VERSION, value.as_deref());
+        let size = path.metadata().map_or(0, |file| file.len());
+        let written = Progress::on_terminal("migrate", Unit::Bytes, size).with_upper_bound();
+        let _ticker = progress::of_directory(written, &layout.snap_dir());
         return rewrite(&path, Some(change)).map(drop).map_err(|error| Failure::error(&error));
     }
     let change = Change { bucket: Bucket::Meta, key: meta::STORAGE_VERSION.to_vec(), value };

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use retcd_bbolt::trailer;
+use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
 use retcd_conversion::{Bump, NewCluster, restore, restore_in_place};
 use retcd_net::{InitialCluster, UrlList};
@@ -14,9 +15,8 @@ use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 
 use crate::file::{LockedDatabase, path_of};
-use crate::growth::Growth;
 use crate::unfinished::NewMember;
-use crate::{keys, log};
+use crate::{keys, log, progress};
 
 pub(super) const DATA_DIR: Flag =
     Flag::text("data-dir", "", "data directory to create (default: NAME.etcd)");
@@ -93,10 +93,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     check_hash(&path, flags.bool(SKIP_HASH_CHECK.name)).map_err(|error| Failure::error(&error))?;
     let snapshot = LockedDatabase::open(&path, invocation, &keys)?;
     let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
-    let growth = Growth::of("restore", &member.staging().snap_dir(), size.in_use_bytes);
+    // Compression may make the database smaller than the snapshot.
+    let written = Progress::new("restore", Unit::Bytes, size.in_use_bytes).with_upper_bound();
+    let ticker = progress::of_directory(written, &member.staging().snap_dir());
     let history = restore(&*snapshot.backend, member.staging(), &new_cluster, bump, &keys)
         .map_err(|error| Failure::error(&error))?;
-    drop(growth);
+    drop(ticker);
     member.commit()?;
     for member in &new_cluster.members {
         log::info(
@@ -167,6 +169,7 @@ pub(super) fn complete(
     bumped: Option<i64>,
     keys: &Keys,
 ) -> Result<(String, String), Failure> {
+    let _ticker = Ticker::elapsed("hash the database");
     let history = restore_in_place(database, member.staging(), cluster, bumped, keys);
     let history = history.map_err(|error| Failure::error(&error))?;
     member.commit()?;
@@ -200,7 +203,8 @@ pub(super) fn check_hash(path: &Path, is_skipped: bool) -> Result<(), String> {
     if is_skipped && (is_etcds || !trailer::is_present(bytes)) {
         return Ok(());
     }
-    match trailer::verify_sha256_trailer(path) {
+    let mut read = Progress::on_terminal("checksum", Unit::Bytes, bytes);
+    match trailer::verify_with_progress(path, &mut |bytes| read.set(bytes)) {
         Ok(_) => Ok(()),
         Err(trailer::Error::Io(error)) => Err(failed(error)),
         Err(trailer::Error::Missing { .. }) => {

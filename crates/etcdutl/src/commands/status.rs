@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use retcd_bbolt::{Database, Fault};
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, Failure, Invocation};
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::mvcc::{KeyValue, RecordKey};
@@ -123,12 +124,16 @@ impl Summary {
 fn summary_of_bbolt(path: &Path) -> Result<(Summary, u64), Failure> {
     let database = Database::open_path(path).map_err(|fault| damaged(&fault))?;
     let mut summary = Summary::default();
+    // The file also has free pages and page headers.
+    let mut read =
+        Progress::on_terminal("status", Unit::Bytes, database.size_bytes()).with_upper_bound();
     let mut buckets = database.buckets();
     while let Some(bucket) = buckets.next().map_err(|fault| damaged(&fault))? {
         summary.add_bucket(bucket.name());
         let mut entries = database.entries(&bucket);
         while let Some((key, value)) = entries.next().map_err(|fault| damaged(&fault))? {
             summary.add_entry(bucket.name(), key, value)?;
+            read.add((key.len() + value.len()) as u64);
         }
     }
     Ok((summary, database.size_bytes()))
@@ -141,11 +146,15 @@ fn damaged(fault: &Fault) -> Failure {
 
 fn summary_of_lmdb(backend: &dyn Backend) -> Result<(Summary, u64), Failure> {
     let mut summary = Summary::default();
+    let count = |bucket| backend.count(bucket).map_err(|error| Failure::error(&error));
+    let records: usize = Bucket::ALL.into_iter().map(count).sum::<Result<_, _>>()?;
+    let mut read = Progress::on_terminal("status", Unit::Of("records"), records as u64);
     for bucket in Bucket::ALL {
         let name = bucket.name().as_bytes();
         summary.add_bucket(name);
         let mut outcome = Ok(());
         let scanned = backend.scan(bucket, &[], &mut |key, value| {
+            read.add(1);
             outcome = summary.add_entry(name, key, value);
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
