@@ -22,7 +22,7 @@ use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 /// Compressing smaller values saves too little for the CPU time.
 const VALUE_BYTES_MIN: usize = 384;
 /// The fastest of zstd's regular levels. The dictionary does most of the work.
-const LEVEL: i32 = 1;
+pub(super) const LEVEL: i32 = 1;
 /// A zstd block has at least 4 bytes, and at most 128 KiB of content.
 const RATIO_MAX: usize = (128 << 10) / 4;
 /// The tag of a `KeyValue`'s value.

@@ -15,7 +15,7 @@ use retcd_state_machine::schema::Bucket;
 use super::compressed::{Compressed, Compressor, Dictionary, compressible_value};
 use super::env::{Buffers, Env};
 use super::write::Writer;
-use super::{Error, files};
+use super::{Error, files, training};
 
 /// A smaller database is not compressed: there is little to save, and older releases can read it.
 pub(super) const DATABASE_BYTES_MIN: u64 = 16 << 20;
@@ -24,7 +24,7 @@ const INTERVAL_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=4 << 30;
 /// The most dictionaries per file. Each takes twice its size in memory.
 pub(super) const DICTIONARIES_MAX: usize = 64;
 const DICTIONARY_BYTES: usize = 64 << 10;
-/// The size of the training set. Training on it takes 0.1 to 0.2 seconds.
+/// The size of the training set. Training on it takes 10 to 20 ms.
 const SAMPLES_BYTES: usize = 2 << 20;
 const SAMPLE_BYTES_MAX: usize = 16 << 10;
 /// The most bytes of stored records that are searched for samples.
@@ -197,8 +197,8 @@ impl Samples {
 
     /// Trains a dictionary, and returns it if the held-out samples become a tenth smaller than with `present`.
     pub(super) fn train(self, present: Option<&mut Compressor>) -> Option<Dictionary> {
-        let trained = zstd::dict::from_continuous(&self.bytes, &self.lengths, DICTIONARY_BYTES);
-        let dictionary = Dictionary::new(trained.ok()?)?;
+        let trained = training::train(&self.bytes, &self.lengths, DICTIONARY_BYTES);
+        let dictionary = Dictionary::new(trained?)?;
         let before = self.size_of_tests(present);
         let after = self.size_of_tests(Some(&mut Compressor::new(&dictionary)));
         (after < before - before / 10).then_some(dictionary)

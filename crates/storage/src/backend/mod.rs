@@ -48,6 +48,7 @@ mod reserve;
 mod size_estimator;
 pub mod stream;
 mod sums;
+mod training;
 mod write;
 
 #[cfg(test)]
