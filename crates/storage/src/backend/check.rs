@@ -15,6 +15,10 @@ use parking_lot::Mutex;
 use retcd_state_machine::schema::Bucket;
 
 use super::format::{self, FILE_DATABASE, FORMAT_KEY, Format, KEY_IDS_KEY, MAY_COMPRESS_KEY};
+use super::pages::{
+    BRANCH, IS_OVERFLOW, IS_TREE, LAST_PAGE_AT, LEAF, META, NO_PAGE, NODE_HEAD, OVERFLOW,
+    PAGE_HEAD, TREE_BYTES, TREES_AT, Tree, u16_at, u32_at, u64_at,
+};
 use super::sums::{self, KeySum, Start};
 use super::{Error, files};
 use crate::encryption::KeyId;
@@ -24,25 +28,9 @@ const META_PAGES: u64 = 2;
 const PAGE_BYTES: std::ops::RangeInclusive<usize> = 512..=65536;
 const MAGIC: u32 = 0xBEEF_C0DE;
 const VERSION: u32 = 1;
-/// The root of an empty tree.
-const NO_PAGE: u64 = u64::MAX;
 /// The greatest tree depth that LMDB's cursors support.
 const DEPTH_MAX: u16 = 32;
 
-/// Flags of a page.
-const BRANCH: u16 = 1;
-const LEAF: u16 = 2;
-const OVERFLOW: u16 = 4;
-const META: u16 = 8;
-/// Flags of an entry: its value is in overflow pages, or is a tree.
-const IS_OVERFLOW: u16 = 1;
-const IS_TREE: u16 = 2;
-
-const PAGE_HEAD: usize = 16;
-const NODE_HEAD: usize = 8;
-const TREE_BYTES: usize = 48;
-/// The offset of the two tree descriptors in a meta page: the free list, then the main tree.
-const TREES_AT: usize = PAGE_HEAD + 24;
 /// The flags of the free list's tree, which include the environment's: `MDB_INTEGERKEY` and `MDB_NOSUBDIR`.
 const FREE_FLAGS: u16 = 8;
 const NO_SUB_DIR: u16 = 0x4000;
@@ -238,32 +226,6 @@ fn read_format(
     Ok((needs, Some(sum)))
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Tree {
-    flags: u16,
-    depth: u16,
-    branches: u64,
-    leaves: u64,
-    /// The number of overflow pages.
-    overflows: u64,
-    entries: u64,
-    root: u64,
-}
-
-impl Tree {
-    fn decode(bytes: &[u8]) -> Self {
-        Tree {
-            flags: u16_at(bytes, 4),
-            depth: u16_at(bytes, 6),
-            branches: u64_at(bytes, 8),
-            leaves: u64_at(bytes, 16),
-            overflows: u64_at(bytes, 24),
-            entries: u64_at(bytes, 32),
-            root: u64_at(bytes, 40),
-        }
-    }
-}
-
 struct Meta {
     free: Tree,
     main: Tree,
@@ -277,7 +239,7 @@ impl Meta {
         let content = &page[PAGE_HEAD..];
         let tree = |at: usize| Tree::decode(&page[at..at + TREE_BYTES]);
         let (free, main) = (tree(TREES_AT), tree(TREES_AT + TREE_BYTES));
-        let rest = &page[TREES_AT + 2 * TREE_BYTES..];
+        let rest = &page[LAST_PAGE_AT..];
         let is_whole = u16_at(page, 10) == META
             && u32_at(content, 0) == MAGIC
             && u32_at(content, 4) == VERSION
@@ -603,16 +565,4 @@ impl<'a> Node<'a> {
 /// Converts an offset that is known to be within a checked file or a buffer.
 fn to_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
-}
-
-fn u16_at(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes(*bytes[at..].first_chunk().expect("checked before"))
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(*bytes[at..].first_chunk().expect("checked before"))
-}
-
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(*bytes[at..].first_chunk().expect("checked before"))
 }

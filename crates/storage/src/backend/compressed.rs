@@ -103,6 +103,11 @@ impl fmt::Debug for Compressor {
     }
 }
 
+/// Whether a record is too small to be compressed, whatever its content.
+pub(super) fn is_small(record: &[u8]) -> bool {
+    record.len() < VALUE_BYTES_MIN
+}
+
 /// Returns the value of a record if it is a candidate for compression.
 pub(super) fn compressible_value(record: &[u8]) -> Option<&[u8]> {
     Parts::of(record).map(|parts| parts.value)
@@ -118,7 +123,7 @@ struct Parts<'a> {
 impl<'a> Parts<'a> {
     /// Returns `None` if the value is small or looks random, or if the record could not be restored byte for byte.
     fn of(record: &'a [u8]) -> Option<Self> {
-        if record.len() < VALUE_BYTES_MIN {
+        if is_small(record) {
             return None;
         }
         let kv = KeyValue::decode(record)?;

@@ -485,7 +485,8 @@ fn open_mapped(
     unsafe { options.flags(EnvFlags::NO_SUB_DIR | flags) };
     // SAFETY: the map is read only, and the file under it is written by LMDB alone: a `FileLock` or the data dir's lock
     // keeps other processes away, and within this one heed refuses to open a path twice. A file whose name is given to another is
-    // not changed by that, and stays mapped until its environment is closed.
+    // not changed by that, and stays mapped until its environment is closed. The one exception is
+    // `RecordTree`, which writes a new file while that has no transaction.
     let env = unsafe { options.open(path) }?;
     // LMDB leaves the database open across `exec`. A child process could then read and write it, and would keep a removed one on disk.
     sys::close_original_on_exec(&env.try_clone_inner_file()?)?;

@@ -1,25 +1,29 @@
 //! [`Loader`]: fills a new database file from a record stream, and encrypts it with the current key.
+//!
+//! Records go to a [`RecordTree`] as long as they ascend and nothing else needs a transaction. From
+//! then on they are written through LMDB, like the entries of the other buckets.
 
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use retcd_state_machine::backend::Item;
+use retcd_state_machine::backend::{Change, Item};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
-use super::compressed::compressible_value;
+use super::compressed::{compressible_value, is_small};
 use super::copy_compression::{CopyCompression, GROUP_BYTES};
 use super::dictionaries::{DATABASE_BYTES_MIN, Dictionaries};
 use super::env::Env;
+use super::record_tree::RecordTree;
 use super::sums::Content;
 use super::write::Writer;
 use super::{Error, Options, files};
 use crate::sys;
 
-/// The size of a transaction. It bounds memory use, since LMDB keeps dirty pages in memory.
+/// The size of a batch, which bounds memory use.
 pub(super) const BATCH_BYTES: usize = GROUP_BYTES;
-/// Size of a transaction when no dictionary is trained. Such a batch stays in the CPU's cache.
+/// The size of a batch when no dictionary is trained. Such a batch stays in the CPU's cache.
 const SMALL_BATCH_BYTES: usize = 512 << 10;
 /// What is buffered until the database is known to be large, with room for one more record.
 #[expect(clippy::cast_possible_truncation, reason = "a few megabytes")]
@@ -34,19 +38,59 @@ pub struct Loader {
     /// `None` once finished.
     env: Option<Env>,
     compression: CopyCompression,
-    /// The entries that are not written yet, and their keys and values.
+    target: Target,
+    /// The records that are not written yet, and their keys and values.
     pending: Vec<Pending>,
     bytes: Vec<u8>,
     dropped: Vec<RecordKey>,
-    /// Whether the database is large enough to be compressed. Nothing is written until that is known.
+    /// The entries of other buckets that are not written yet, and their size in memory.
+    others: Vec<Change>,
+    others_bytes: usize,
+    /// The size of all entries so far.
+    added_bytes: u64,
+    /// Whether the database is large enough to be compressed. No record that could be compressed is
+    /// written until that is known.
     is_large: bool,
     /// Writeback has been started up to this offset.
     writeback_end: u64,
 }
 
+/// Where records are written.
+#[derive(Debug)]
+enum Target {
+    /// There has been no record yet.
+    Undecided,
+    Tree(Box<RecordTree>),
+    Lmdb,
+}
+
+impl Target {
+    /// Appends a record to the tree. Returns false if it must be written through LMDB instead.
+    fn append(&mut self, env: &Env, key: &[u8], content: Content<'_>) -> heed::Result<bool> {
+        if matches!(self, Target::Undecided) {
+            *self = Target::Tree(Box::new(RecordTree::begin(env)?));
+        }
+        match self {
+            Target::Tree(tree) if tree.can_append(key) => {
+                tree.append(env, key, content).map(|()| true)
+            }
+            Target::Undecided | Target::Tree(_) | Target::Lmdb => Ok(false),
+        }
+    }
+
+    /// Begins a transaction, which completes the tree if there is one.
+    fn begin_writer<'a>(&mut self, env: &'a Env) -> heed::Result<Writer<'a>> {
+        match std::mem::replace(self, Target::Lmdb) {
+            Target::Undecided => *self = Target::Undecided,
+            Target::Tree(tree) => tree.attach(env)?,
+            Target::Lmdb => {}
+        }
+        Writer::begin(env)
+    }
+}
+
 #[derive(Debug)]
 struct Pending {
-    bucket: Bucket,
     is_compressed: bool,
     key: Range<usize>,
     value_end: usize,
@@ -69,9 +113,13 @@ impl Loader {
             path: path.to_path_buf(),
             env: Some(env),
             compression: CopyCompression::new(options),
+            target: Target::Undecided,
             pending: Vec::new(),
             bytes: Vec::new(),
             dropped: Vec::new(),
+            others: Vec::new(),
+            others_bytes: 0,
+            added_bytes: 0,
             is_large: !options.compresses,
             writeback_end: 0,
         }
@@ -105,8 +153,33 @@ impl Loader {
                 (Bucket::Key, key, self.compression.carry(stored)?)
             }
         };
-        if bucket == Bucket::Key && RecordKey::decode(key).is_none() {
+        let entry_bytes = key.len() + content.bytes().len() + PENDING_BYTES;
+        self.added_bytes += entry_bytes as u64;
+        self.is_large |= self.added_bytes >= DATABASE_BYTES_MIN;
+        if bucket != Bucket::Key {
+            let (key, value) = (key.to_vec(), Some(content.bytes().to_vec()));
+            self.others.push(Change { bucket, key, value });
+            self.others_bytes += entry_bytes + size_of::<Change>();
+            return if self.others_bytes >= BATCH_BYTES {
+                self.write_others(false)
+            } else {
+                Ok(())
+            };
+        }
+        if RecordKey::decode(key).is_none() {
             return Err(Error::RecordKey { len: key.len() });
+        }
+        let is_compressed = matches!(content, Content::Compressed(_));
+        // A record that is stored as it is need not wait for the choice of a dictionary.
+        if (is_compressed || is_small(content.bytes()))
+            && self.pending.is_empty()
+            && self.dropped.is_empty()
+        {
+            let env = self.env.as_ref().expect("taken at the end only");
+            let appended = self.target.append(env, key, content);
+            if appended.map_err(|source| files::write_error(&self.path, source))? {
+                return Ok(());
+            }
         }
         let start = self.bytes.len();
         if !self.is_large && start >= GROUP_BYTES {
@@ -116,16 +189,14 @@ impl Loader {
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(content.bytes());
         self.pending.push(Pending {
-            bucket,
-            is_compressed: matches!(content, Content::Compressed(_)),
+            is_compressed,
             key: start..start + key.len(),
             value_end: self.bytes.len(),
         });
         let held_bytes = self.bytes.len() + self.pending.len() * PENDING_BYTES;
-        self.is_large |= held_bytes as u64 >= DATABASE_BYTES_MIN;
         let batch_bytes =
             if self.compression.may_train() { BATCH_BYTES } else { SMALL_BATCH_BYTES };
-        if self.is_large && held_bytes >= batch_bytes { self.write_pending(false) } else { Ok(()) }
+        if self.is_large && held_bytes >= batch_bytes { self.write_records() } else { Ok(()) }
     }
 
     /// Deletes records that were added.
@@ -160,7 +231,8 @@ impl Loader {
 
     /// Writes the last batch, and returns the open file, which is synced now and at each further commit.
     pub(super) fn into_env(mut self) -> Result<(PathBuf, Env), Error> {
-        self.write_pending(true)?;
+        self.write_records()?;
+        self.write_others(true)?;
         self.sync()?;
         let enabled = self.env.as_mut().expect("taken below only").enable_syncs();
         enabled.map_err(|source| files::database_error("open", &self.path, source))?;
@@ -169,65 +241,97 @@ impl Loader {
         Ok((self.path.clone(), env))
     }
 
-    /// Commits the pending entries. Dictionaries go in the last batch, when it is known which ones are needed.
-    fn write_pending(&mut self, is_last: bool) -> Result<(), Error> {
-        let Loader { path, env, compression, pending, bytes, dropped, is_large, writeback_end } =
-            self;
+    /// Compresses and writes the pending records, and deletes the dropped ones.
+    fn write_records(&mut self) -> Result<(), Error> {
+        let Loader { path, env, compression, target, pending, bytes, dropped, is_large, .. } = self;
         let env = env.as_ref().expect("taken at the end only");
         let failed = |source| files::write_error(path, source);
         let value = |entry: &Pending| &bytes[entry.key.end..entry.value_end];
-        let mut writer = Writer::begin(env).map_err(failed)?;
-        let mut last = writer.last_record_key().map_err(failed)?;
         for group in pending.chunk_by(|a, b| a.key.start / GROUP_BYTES == b.key.start / GROUP_BYTES)
         {
-            if group[0].key.start > 0 {
-                writer.commit().map_err(failed)?;
-                writer = Writer::begin(env).map_err(failed)?;
-            }
-            let plain = group.iter().filter(|it| it.bucket == Bucket::Key && !it.is_compressed);
-            let plain: Vec<_> = plain.map(value).collect();
+            let plain: Vec<_> = group.iter().filter(|it| !it.is_compressed).map(value).collect();
             if *is_large {
                 compression.prepare_for(plain.iter().copied().filter_map(compressible_value));
             }
             let compressed = compression.compress(&plain);
             let mut compressed = compressed.iter().map(Option::as_deref);
-            for entry in group {
-                let (key, value) = (&bytes[entry.key.clone()], value(entry));
-                if entry.bucket == Bucket::Key {
-                    let content = if entry.is_compressed {
-                        Content::Compressed(value)
-                    } else {
-                        compressed
-                            .next()
-                            .flatten()
-                            .map_or(Content::Plain(value), Content::Compressed)
-                    };
-                    writer.put_record(&mut last, key, content).map_err(failed)?;
+            let records = group.iter().map(|entry| {
+                let value = value(entry);
+                let content = if entry.is_compressed {
+                    Content::Compressed(value)
                 } else {
-                    writer.change(path, entry.bucket, key, Some(value))?;
-                }
-            }
+                    compressed.next().flatten().map_or(Content::Plain(value), Content::Compressed)
+                };
+                (&bytes[entry.key.clone()], content)
+            });
+            write_group(env, target, records).map_err(failed)?;
         }
-        for key in dropped.drain(..) {
-            writer.delete(Bucket::Key, key.as_bytes()).map_err(failed)?;
-        }
-        if is_last {
-            for (number, dictionary) in compression.needed().iter().enumerate() {
-                writer.put_dictionary(number, &dictionary.bytes).map_err(failed)?;
+        if !dropped.is_empty() {
+            let mut writer = target.begin_writer(env).map_err(failed)?;
+            for key in dropped.drain(..) {
+                writer.delete(Bucket::Key, key.as_bytes()).map_err(failed)?;
             }
+            writer.commit().map_err(failed)?;
         }
         pending.clear();
         bytes.clear();
         if bytes.capacity() >= BUFFER_BYTES {
             (*pending, *bytes) = Default::default();
         }
-        writer.commit().map_err(failed)?;
-        // The disk writes this batch while the next one is prepared.
-        let end = env.used_bytes() as u64;
-        let start = std::mem::replace(writeback_end, end);
-        sys::start_writeback(env.reserve.file(), start, end - start);
+        self.start_writeback();
         Ok(())
     }
+
+    /// Commits the pending entries of the other buckets. Dictionaries go in the last commit, when it
+    /// is known which ones are needed.
+    fn write_others(&mut self, is_last: bool) -> Result<(), Error> {
+        let env = self.env.as_ref().expect("taken at the end only");
+        let failed = |source| files::write_error(&self.path, source);
+        let mut writer = self.target.begin_writer(env).map_err(failed)?;
+        for Change { bucket, key, value } in self.others.drain(..) {
+            writer.change(&self.path, bucket, &key, value.as_deref())?;
+        }
+        self.others_bytes = 0;
+        if is_last {
+            for (number, dictionary) in self.compression.needed().iter().enumerate() {
+                writer.put_dictionary(number, &dictionary.bytes).map_err(failed)?;
+            }
+        }
+        writer.commit().map_err(failed)?;
+        self.start_writeback();
+        Ok(())
+    }
+
+    /// Has the disk write what LMDB has committed, while the next batch is prepared.
+    fn start_writeback(&mut self) {
+        let env = self.env.as_ref().expect("taken at the end only");
+        let end = env.used_bytes() as u64;
+        let start = std::mem::replace(&mut self.writeback_end, end);
+        // A length of zero would mean the rest of the file.
+        if end > start {
+            sys::start_writeback(env.reserve.file(), start, end - start);
+        }
+    }
+}
+
+/// Writes records to the tree, and from the first one that it does not take, in one transaction.
+fn write_group<'a>(
+    env: &Env,
+    target: &mut Target,
+    mut records: impl Iterator<Item = (&'a [u8], Content<'a>)>,
+) -> heed::Result<()> {
+    let first = loop {
+        let Some((key, content)) = records.next() else { return Ok(()) };
+        if !target.append(env, key, content)? {
+            break (key, content);
+        }
+    };
+    let mut writer = target.begin_writer(env)?;
+    let mut last = writer.last_record_key()?;
+    for (key, content) in std::iter::once(first).chain(records) {
+        writer.put_record(&mut last, key, content)?;
+    }
+    writer.commit()
 }
 
 impl Drop for Loader {

@@ -29,6 +29,7 @@
 mod check;
 mod compressed;
 mod copy_compression;
+mod crc;
 mod defragment;
 mod dictionaries;
 mod env;
@@ -39,10 +40,12 @@ mod key;
 mod lmdb;
 mod loader;
 mod lock_table;
+mod pages;
 mod pinned;
 mod pinned_file;
 mod read;
 mod read_ahead;
+mod record_tree;
 mod rekey;
 mod reserve;
 mod size_estimator;
@@ -59,6 +62,8 @@ mod copy_tests;
 mod crc_tests;
 #[cfg(test)]
 mod encryption_tests;
+#[cfg(test)]
+mod loader_tests;
 #[cfg(test)]
 mod tests;
 

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use super::Error;
+use super::{Error, crc};
 use crate::encryption::Sealer;
 
 pub(super) const BYTES: usize = 4;
@@ -21,6 +21,11 @@ impl<'a> Content<'a> {
     pub(super) fn bytes(self) -> &'a [u8] {
         let (Content::Plain(bytes) | Content::Compressed(bytes)) = self;
         bytes
+    }
+
+    /// The mask on the checksum, without encryption.
+    fn form(self) -> u32 {
+        if matches!(self, Content::Plain(_)) { 0 } else { COMPRESSED }
     }
 
     /// Wraps `bytes` in the same variant as `self`.
@@ -53,7 +58,7 @@ pub(super) fn seal(
     out: &mut Vec<u8>,
 ) {
     let start = out.len();
-    let mut form = if matches!(content, Content::Plain(_)) { 0 } else { COMPRESSED };
+    let mut form = content.form();
     match sealer {
         None => out.extend_from_slice(content.bytes()),
         Some(sealer) => {
@@ -61,7 +66,7 @@ pub(super) fn seal(
             form ^= ENCRYPTED;
         }
     }
-    let sum = crc32c::crc32c_append(Start::of(bucket).with_key(key).0, &out[start..]) ^ form;
+    let sum = crc::append(Start::of(bucket).with_key(key).0, &out[start..]) ^ form;
     out.extend_from_slice(&sum.to_le_bytes());
 }
 
@@ -100,24 +105,28 @@ pub(super) struct Start(u32);
 
 impl Start {
     pub(super) fn of(bucket: &str) -> Self {
-        Start(crc32c::crc32c(bucket.as_bytes()))
+        Start(crc::append(0, bucket.as_bytes()))
     }
 
     pub(super) fn with_key(self, key: &[u8]) -> Self {
-        Start(crc32c::crc32c_append(self.0, key))
+        Start(crc::append(self.0, key))
+    }
+
+    /// The checksum that [`seal`] appends to content that is not encrypted.
+    pub(super) fn sum_of(self, content: Content<'_>) -> [u8; BYTES] {
+        (crc::append(self.0, content.bytes()) ^ content.form()).to_le_bytes()
     }
 
     /// The content of an entry without its checksum; `None` if the checksum does not match.
     pub(super) fn open(self, stored: &[u8]) -> Option<Checked<'_>> {
         let (bytes, sum) = stored.split_last_chunk::<BYTES>()?;
-        let (content, is_encrypted) =
-            match crc32c::crc32c_append(self.0, bytes) ^ u32::from_le_bytes(*sum) {
-                0 => (Content::Plain(bytes), false),
-                COMPRESSED => (Content::Compressed(bytes), false),
-                ENCRYPTED => (Content::Plain(bytes), true),
-                form if form == COMPRESSED ^ ENCRYPTED => (Content::Compressed(bytes), true),
-                _ => return None,
-            };
+        let (content, is_encrypted) = match crc::append(self.0, bytes) ^ u32::from_le_bytes(*sum) {
+            0 => (Content::Plain(bytes), false),
+            COMPRESSED => (Content::Compressed(bytes), false),
+            ENCRYPTED => (Content::Plain(bytes), true),
+            form if form == COMPRESSED ^ ENCRYPTED => (Content::Compressed(bytes), true),
+            _ => return None,
+        };
         Some(Checked { content, is_encrypted })
     }
 }
@@ -133,6 +142,11 @@ impl KeySum {
 
     pub(super) fn add_key(&mut self, key: Start) {
         self.0 = self.0.wrapping_add(KeySum::part(key));
+    }
+
+    /// Adds the keys of a disjoint set.
+    pub(super) fn add_all(&mut self, other: KeySum) {
+        self.0 = self.0.wrapping_add(other.0);
     }
 
     pub(super) fn remove(&mut self, bucket: &str, key: &[u8]) {

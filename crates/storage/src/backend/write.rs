@@ -88,6 +88,22 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Returns another sealer that encrypts as this transaction does.
+    pub(super) fn new_sealer(&self) -> Option<Sealer> {
+        let own = self.sealer.as_ref()?;
+        let sealer = Sealer::new(&self.env.keys, Sealer::id_of(Some(own)));
+        let mut sealer = sealer.expect("the file was opened with its keys")?;
+        sealer.excludes_plain = own.excludes_plain;
+        Some(sealer)
+    }
+
+    /// Accounts for keys that were added without a writer.
+    pub(super) fn add_to_key_sum(&mut self, added: KeySum) {
+        if let Some(sum) = &mut self.sum {
+            sum.add_all(added);
+        }
+    }
+
     /// Writes the permit for unencrypted entries, sealed with the file's current key.
     pub(super) fn permit_plain(&mut self) -> heed::Result<()> {
         self.env.put_plain_permit(&mut self.txn, self.sealer.as_mut())
