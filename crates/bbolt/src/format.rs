@@ -129,6 +129,7 @@ impl LeafElement {
     }
 
     /// `bytes`: at least an element.
+    #[inline]
     pub(crate) fn decode(bytes: &[u8]) -> Self {
         LeafElement {
             flags: u32_at(bytes, 0),
@@ -234,10 +235,12 @@ fn fnv1a_64(bytes: &[u8]) -> u64 {
     bytes.iter().fold(OFFSET, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(PRIME))
 }
 
+#[inline]
 fn array_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes[at..at + N].try_into().expect("a slice of N bytes")
 }
 
+#[inline]
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(array_at(bytes, at))
 }

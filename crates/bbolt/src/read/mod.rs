@@ -262,12 +262,12 @@ impl<R: ReadAt> Buckets<'_, R> {
     pub fn next(&mut self) -> Result<Option<Bucket>, Fault> {
         let Some((page, element)) = self.walk.next()? else { return Ok(None) };
         let fault = |damage| Err(page.fault(damage));
-        match page.flags(element) {
+        let (flags, name, value) = page.entry(element);
+        match flags {
             ELEMENT_BUCKET => {}
             ELEMENT_VALUE => return fault(Damage::NotABucket { element }),
             flags => return fault(Damage::ElementKind { element, flags }),
         }
-        let (name, value) = (page.key(element), page.value(element));
         if value.len() < BUCKET_BYTES {
             return fault(Damage::BucketValue { element, len: value.len() });
         }
@@ -299,8 +299,9 @@ impl<R: ReadAt> Entries<'_, R> {
     #[expect(clippy::should_implement_trait, reason = "lends what an Iterator would have to copy")]
     pub fn next(&mut self) -> Result<Option<Entry<'_>>, Fault> {
         let Some((page, element)) = self.walk.next()? else { return Ok(None) };
-        match page.flags(element) {
-            ELEMENT_VALUE => Ok(Some((page.key(element), page.value(element)))),
+        let (flags, key, value) = page.entry(element);
+        match flags {
+            ELEMENT_VALUE => Ok(Some((key, value))),
             ELEMENT_BUCKET => Err(page.fault(Damage::NestedBucket { element })),
             flags => Err(page.fault(Damage::ElementKind { element, flags })),
         }

@@ -173,6 +173,7 @@ impl Page {
         self.kind
     }
 
+    #[inline]
     pub(super) fn count(&self) -> usize {
         self.count
     }
@@ -181,6 +182,7 @@ impl Page {
         Fault::Page { page: self.id, offset: self.offset, damage }
     }
 
+    #[inline]
     pub(super) fn key(&self, element: usize) -> &[u8] {
         let at = self.at(element);
         let (pos, len) = match self.kind {
@@ -196,16 +198,13 @@ impl Page {
         &self.bytes[at + pos as usize..][..len as usize]
     }
 
-    /// Of a leaf.
-    pub(super) fn value(&self, element: usize) -> &[u8] {
+    /// Of a leaf: the flags, key and value.
+    #[inline]
+    pub(super) fn entry(&self, element: usize) -> (u32, &[u8], &[u8]) {
         let at = self.at(element);
-        let LeafElement { pos, key_len, value_len, .. } = LeafElement::decode(&self.bytes[at..]);
-        &self.bytes[at + pos as usize + key_len as usize..][..value_len as usize]
-    }
-
-    /// Of a leaf.
-    pub(super) fn flags(&self, element: usize) -> u32 {
-        LeafElement::decode(&self.bytes[self.at(element)..]).flags
+        let LeafElement { flags, pos, key_len, value_len } = LeafElement::decode(&self.bytes[at..]);
+        let (key, rest) = self.bytes[at + pos as usize..].split_at(key_len as usize);
+        (flags, key, &rest[..value_len as usize])
     }
 
     /// Of a branch.
@@ -217,15 +216,33 @@ impl Page {
         self.bytes
     }
 
+    #[inline]
     fn at(&self, element: usize) -> usize {
         assert!(element < self.count, "element {element} of {}", self.count);
         HEADER_BYTES + element * ELEMENT_BYTES
     }
 
     fn check_order(&self) -> Result<(), Fault> {
-        match (1..self.count).find(|&element| self.key(element - 1) >= self.key(element)) {
-            Some(element) => Err(self.fault(Damage::Order { element })),
-            None => Ok(()),
+        // No key is empty.
+        let mut before: &[u8] = &[];
+        for element in 0..self.count {
+            let key = self.key(element);
+            if !is_below(before, key) {
+                return Err(self.fault(Damage::Order { element }));
+            }
+            before = key;
         }
+        Ok(())
+    }
+}
+
+/// `first < second`. Most revisions are compared without a call of `memcmp`.
+#[inline]
+fn is_below(first: &[u8], second: &[u8]) -> bool {
+    match (first.split_first_chunk(), second.split_first_chunk()) {
+        (Some((first, [first_end])), Some((second, [second_end]))) => {
+            (u128::from_be_bytes(*first), first_end) < (u128::from_be_bytes(*second), second_end)
+        }
+        _ => first < second,
     }
 }
