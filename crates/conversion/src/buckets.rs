@@ -126,27 +126,29 @@ pub(crate) fn load_some(
     loader: &mut impl Destination,
     is_wanted: &dyn Fn(Bucket, &[u8]) -> bool,
 ) -> Result<Found, Error> {
-    check_and_visit(source, is_wanted, &mut |item| loader.add(item))
+    check_and_visit(source, is_wanted, |item| loader.add(item))
 }
 
 /// Reads and checks every entry.
 pub(crate) fn verify(source: &dyn Backend) -> Result<Found, Error> {
-    check_and_visit(source, &|_, _| true, &mut |_| Ok(()))
+    check_and_visit(source, |_, _| true, |_| Ok(()))
 }
 
-type Visit<'a> = &'a mut dyn FnMut(Item<'_>) -> Result<(), Error>;
-
-fn check_and_visit(
+/// Checks the wanted entries, and passes them to `visit`.
+pub(crate) fn check_and_visit(
     source: &dyn Backend,
-    is_wanted: &dyn Fn(Bucket, &[u8]) -> bool,
-    visit: Visit<'_>,
+    is_wanted: impl Fn(Bucket, &[u8]) -> bool,
+    mut visit: impl FnMut(Item<'_>) -> Result<(), Error>,
 ) -> Result<Found, Error> {
     let (mut checker, mut outcome) = (Checker::default(), Ok(()));
     source.stream(&mut |item| {
-        if !matches!(item, Item::Entry { bucket, key, .. } if !is_wanted(bucket, key)) {
-            outcome = checker.item(item).and_then(|()| visit(item));
+        if !matches!(item, Item::Entry { bucket, key, .. } if !is_wanted(bucket, key))
+            && let Err(error) = checker.item(item).and_then(|()| visit(item))
+        {
+            outcome = Err(error);
+            return ControlFlow::Break(());
         }
-        if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        ControlFlow::Continue(())
     })?;
     outcome.map(|()| checker.found())
 }

@@ -45,6 +45,7 @@ impl Checker {
         self.found
     }
 
+    #[inline]
     pub(crate) fn item(&mut self, item: Item<'_>) -> Result<(), Error> {
         let (bucket, key, value) = match item {
             Item::Dictionary(_) => return Ok(()),
@@ -91,10 +92,12 @@ impl Checker {
         valid(revision.main <= REVISION_MAX, "has an impossible revision")?;
         self.found.revision = revision;
         valid(u32::try_from(revision.sub).is_ok(), "has too large a sub revision")?;
-        let kv = KeyValue::decode(value).ok_or("is no key-value message")?;
+        let mod_revision = usual_mod_revision(value)
+            .or_else(|| Some(KeyValue::decode(value)?.mod_revision))
+            .ok_or("is no key-value message")?;
         // A restore that increases the revision writes an empty record at the new one.
         let is_mark = value.is_empty();
-        valid(is_tombstone || is_mark || kv.mod_revision == revision.main, "names another revision")
+        valid(is_tombstone || is_mark || mod_revision == revision.main, "names another revision")
     }
 
     fn meta(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
@@ -117,6 +120,41 @@ impl Checker {
     }
 }
 
+/// The mod revision of a valid `KeyValue` with the fields that nearly all puts have, in their order;
+/// otherwise `None`. For small records this is several times faster than decoding.
+fn usual_mod_revision(mut record: &[u8]) -> Option<i64> {
+    const VARINT: u8 = 0;
+    const BYTES: u8 = 2;
+    let mut field = |number: u8, wire_type: u8| {
+        let mut rest = record.strip_prefix(&[number << 3 | wire_type])?;
+        let value = take_varint(&mut rest)?;
+        record = if wire_type == BYTES { rest.get(usize::try_from(value).ok()?..)? } else { rest };
+        Some(value)
+    };
+    field(1, BYTES)?;
+    field(2, VARINT)?;
+    let mod_revision = field(3, VARINT)?;
+    field(4, VARINT)?;
+    field(5, BYTES)?;
+    // The lease is optional.
+    let _ = field(6, VARINT);
+    record.is_empty().then_some(mod_revision)
+}
+
+/// Takes a varint of at most nine bytes, which cannot overflow.
+#[inline]
+fn take_varint(bytes: &mut &[u8]) -> Option<i64> {
+    let mut value = 0;
+    for place in 0..9 {
+        let byte = *bytes.split_off_first()?;
+        value |= i64::from(byte & 0x7f) << (7 * place);
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
 fn valid(is_valid: bool, otherwise: &'static str) -> Result<(), &'static str> {
     if is_valid { Ok(()) } else { Err(otherwise) }
 }
@@ -127,4 +165,35 @@ fn is_text(key: &[u8]) -> bool {
 
 fn is_hex(key: &[u8]) -> bool {
     std::str::from_utf8(key).is_ok_and(|text| u64::from_str_radix(text, 16).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fast_check_accepts_only_what_the_decoder_accepts() {
+        for lease in [0, 5, i64::MAX] {
+            let (key, value) = (&b"key"[..], &[7; 130][..]);
+            let kv = KeyValue {
+                key,
+                create_revision: 2,
+                mod_revision: 70_000,
+                version: 1,
+                value,
+                lease,
+            };
+            let mut record = Vec::new();
+            kv.encode(&mut record);
+            assert_eq!(usual_mod_revision(&record), Some(70_000));
+            for (at, byte) in (0..record.len()).flat_map(|at| (0..=255).map(move |it| (at, it))) {
+                let mut damaged = record.clone();
+                damaged[at] = byte;
+                for bytes in [&damaged[..], &damaged[..=at]] {
+                    let decoded = KeyValue::decode(bytes).map(|kv| kv.mod_revision);
+                    assert!(usual_mod_revision(bytes).is_none_or(|it| Some(it) == decoded));
+                }
+            }
+        }
+    }
 }

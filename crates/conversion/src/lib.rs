@@ -39,6 +39,7 @@ mod restore;
 mod rewrite;
 mod rollback;
 mod sample;
+mod snapshot_hash;
 mod stored_file;
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use retcd_state_machine::cluster::Member;
 use retcd_state_machine::history::{Fork, HistoryRecord};
 use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::{self, Bucket, cluster, meta};
-use retcd_state_machine::state_hash::{StateHash, state_hash};
+use retcd_state_machine::state_hash::StateHash;
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
@@ -24,6 +24,7 @@ use retcd_storage::wal::{self, EntryRef, Wal, history_mark};
 
 use crate::adopt::sync_dir;
 use crate::check::REVISION_MAX;
+use crate::snapshot_hash::SnapshotHash;
 use crate::{Error, Membership, applied_index, buckets, hash_pinned};
 
 /// The term of the first entries.
@@ -65,12 +66,12 @@ pub fn restore(
     let snap_dir = to.snap_dir();
     RealFs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
     let mut loader = Loader::create(&to.backend_path(), &Options::with_keys(keys))?;
-    let (found, hashed) = std::thread::scope(|scope| {
-        let hashed = scope.spawn(|| state_hash(&|bucket, visit| snapshot.scan(bucket, &[], visit)));
-        (buckets::load_some(snapshot, &mut loader, &is_kept), hashed.join())
-    });
-    let found = found?;
-    let hashed = hashed.unwrap_or_else(|it| std::panic::resume_unwind(it))?;
+    let mut hash = SnapshotHash::begin(snapshot)?;
+    let found = buckets::check_and_visit(snapshot, is_kept, |item| {
+        hash.add(item);
+        Ok(loader.add(item)?)
+    })?;
+    let hashed = hash.finish(snapshot)?;
     let bumped = bump.map(|bump| bump.apply(found.revision.main)).transpose()?;
     let start = Start::new(snapshot, found.index, hashed, new, bumped)?;
     for (key, record) in &start.batch.records {
