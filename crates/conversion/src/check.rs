@@ -120,8 +120,8 @@ impl Checker {
     }
 }
 
-/// The mod revision of a valid `KeyValue` with the fields that nearly all puts have, in their order;
-/// otherwise `None`. For small records this is several times faster than decoding.
+/// The mod revision of a valid `KeyValue` with the fields that nearly all puts have, in their
+/// order; otherwise `None`. For small records this is several times faster than decoding.
 fn usual_mod_revision(mut record: &[u8]) -> Option<i64> {
     const VARINT: u8 = 0;
     const BYTES: u8 = 2;

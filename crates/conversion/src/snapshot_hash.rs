@@ -1,8 +1,9 @@
 //! [`SnapshotHash`]: the [state hash](state_hash) of a snapshot, computed while it is copied.
 //!
 //! [`state_hash`] remembers every key below the last compaction, to leave out superseded versions.
-//! But a finished compaction has left at most one record per key below its revision. So only the keys
-//! from that revision to a scheduled compaction are remembered here: usually those of one revision.
+//! But a finished compaction has left at most one record per key below its revision. So only the
+//! keys from that revision to a scheduled compaction are remembered here: usually those of one
+//! revision.
 
 use std::collections::BTreeMap;
 use std::num::Wrapping;
@@ -23,10 +24,11 @@ pub(crate) struct SnapshotHash {
     /// The revision of the last finished compaction, and of the last one, finished or not.
     finished: i64,
     compacted: i64,
-    /// For each key that changed from `finished` to `compacted`, the hash of its last version there.
+    /// For each key that changed from `finished` to `compacted`, the hash of its last version
+    /// there.
     kept: BTreeMap<u64, u64>,
-    /// The key of the first compressed record, whose item lacks the value. The records from there on
-    /// are read again.
+    /// The key of the first compressed record, whose item lacks the value. The records from there
+    /// on are read again.
     resume_at: Option<Vec<u8>>,
 }
 

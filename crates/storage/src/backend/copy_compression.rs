@@ -17,7 +17,8 @@ use super::{Error, Options};
 pub(super) const GROUP_BYTES: usize = (8 << 20) / 3;
 /// A dictionary would not pay for a group with fewer bytes of compressible values.
 const VALUES_BYTES_MIN: usize = 256 << 10;
-/// Training takes 10 to 20 ms. A copy may train this many times, and once more for each [`BYTES_PER_ATTEMPT`].
+/// Training takes 10 to 20 ms. A copy may train this many times, and once more for each
+/// [`BYTES_PER_ATTEMPT`].
 const FIRST_ATTEMPTS: usize = 24;
 const BYTES_PER_ATTEMPT: usize = 64 << 20;
 /// A group is compressed by up to this many threads, if each gets a part of the size below.

@@ -1,8 +1,8 @@
 //! CRC-32C of entries, most of which are short.
 //!
-//! JUSTIFICATION: the `crc32c` crate aligns its input byte by byte and prepares three streams, which
-//! takes longer than the CRC of a short record: a tenth of the CPU time of a restore of small keys.
-//! Calling a function that uses SSE 4.2 is unsafe.
+//! JUSTIFICATION: the `crc32c` crate aligns its input byte by byte and prepares three streams,
+//! which takes longer than the CRC of a short record: a tenth of the CPU time of a restore of small
+//! keys. Calling a function that uses SSE 4.2 is unsafe.
 #![allow(unsafe_code, reason = "a call after the detection of a CPU feature")]
 
 /// The CRC of bytes with the CRC `before`, followed by `bytes`.

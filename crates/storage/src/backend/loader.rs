@@ -282,8 +282,8 @@ impl Loader {
         Ok(())
     }
 
-    /// Commits the pending entries of the other buckets. Dictionaries go in the last commit, when it
-    /// is known which ones are needed.
+    /// Commits the pending entries of the other buckets. Dictionaries go in the last commit, when
+    /// it is known which ones are needed.
     fn write_others(&mut self, is_last: bool) -> Result<(), Error> {
         let env = self.env.as_ref().expect("taken at the end only");
         let failed = |source| files::write_error(&self.path, source);

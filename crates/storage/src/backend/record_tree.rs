@@ -1,8 +1,8 @@
 //! [`RecordTree`]: builds the tree of bucket `key` in a new file, bottom up and without LMDB.
 //!
 //! For each appended record LMDB searches the tree, which takes longer than all other work on a
-//! small record. Here the [pages](super::pages) are filled in order and written once, after the last
-//! page that LMDB knows. Memory holds one page per level, and a write buffer.
+//! small record. Here the [pages](super::pages) are filled in order and written once, after the
+//! last page that LMDB knows. Memory holds one page per level, and a write buffer.
 //!
 //! [`attach`](RecordTree::attach) then overwrites two places: the bucket's descriptor in the main
 //! tree, and the number of the last page in the newest meta page. LMDB reads both at the start of
@@ -235,7 +235,8 @@ fn position(key: &[u8]) -> Position {
     (u128::from_be_bytes(*first), rest[0], rest.len())
 }
 
-/// The offset of the descriptor of bucket `key` in the main tree's only page, if the bucket is empty.
+/// The offset of the descriptor of bucket `key` in the main tree's only page, if the bucket is
+/// empty.
 fn find_empty_bucket(page: &[u8]) -> Option<usize> {
     let name = Bucket::Key.name().as_bytes();
     let slots = page.get(PAGE_HEAD..u16_at(page, 12).into()).filter(|_| u16_at(page, 10) == LEAF);
@@ -326,7 +327,8 @@ struct Output {
 }
 
 impl Output {
-    /// Appends pages to the buffer, and returns the number of the first. The caller overwrites them.
+    /// Appends pages to the buffer, and returns the number of the first. The caller overwrites
+    /// them.
     fn allocate(&mut self, env: &Env, count: usize) -> heed::Result<u64> {
         // Aligned writes let the kernel use large folios.
         if self.start % BUFFER_BYTES + self.len as u64 >= BUFFER_BYTES {

@@ -1,7 +1,8 @@
 //! Training of a zstd dictionary with fixed parameters.
 //!
-//! JUSTIFICATION: the `zstd` crate only wraps the trainer that tries five segment sizes, and compresses
-//! all samples twice for each. That takes 100 ms instead of 12, and the values become no smaller.
+//! JUSTIFICATION: the `zstd` crate only wraps the trainer that tries five segment sizes, and
+//! compresses all samples twice for each. That takes 100 ms instead of 12, and the values become no
+//! smaller.
 #![allow(unsafe_code, reason = "a function of zstd without a safe wrapper")]
 
 use zstd::zstd_safe::zstd_sys::{
