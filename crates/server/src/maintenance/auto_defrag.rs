@@ -25,6 +25,25 @@ fn is_fragmented(size: Size) -> bool {
     free >= size.in_use_bytes.max(FREE_BYTES_MIN)
 }
 
+/// Detects free pages that writes cannot use, because large values need adjacent ones.
+#[derive(Default)]
+struct UnusedFreeSpace {
+    /// The smallest size of the file since a quarter of it became free.
+    file_bytes_min: Option<u64>,
+}
+
+impl UnusedFreeSpace {
+    const GROWTH_BYTES_MIN: u64 = 4 << 20;
+
+    /// Returns true if the file has grown by an eighth while a quarter of it was free.
+    fn observe(&mut self, size: Size) -> bool {
+        let total = size.total_bytes;
+        let is_sparse = total.saturating_sub(size.in_use_bytes) >= total / 4;
+        self.file_bytes_min = is_sparse.then(|| self.file_bytes_min.unwrap_or(total).min(total));
+        self.file_bytes_min.is_some_and(|min| total - min >= (min / 8).max(Self::GROWTH_BYTES_MIN))
+    }
+}
+
 /// `part` percent of `quota`.
 fn percent(quota: u64, part: u64) -> u64 {
     quota / 100 * part
@@ -35,6 +54,7 @@ pub(crate) async fn run(node: &Node, reader: &Reader, config: &Config) {
     let mut shrunk: Option<Instant> = None;
     let mut below_quota_since: Option<Instant> = None;
     let mut is_warned = false;
+    let mut free_space = UnusedFreeSpace::default();
     loop {
         tokio::time::sleep(PERIOD).await;
         let size = reader.size();
@@ -62,13 +82,14 @@ pub(crate) async fn run(node: &Node, reader: &Reader, config: &Config) {
         let is_due = |pause| shrunk.is_none_or(|shrunk| shrunk.elapsed() >= pause);
         // A running compaction is about to free more space, so defragment after it.
         let is_compacting = reader.finished_compaction_revision() < reader.compacted_revision();
+        let is_wasteful = free_space.observe(size) || is_fragmented(size);
         if ends_alarm && size.total_bytes <= percent(quota, 90) {
             if alarms.iter().all(|alarm| alarms::disarm(&node.proposer, alarm)) {
                 tracing::info!("the database has free space again; disarming the NOSPACE alarm");
             }
             below_quota_since = None;
         } else if ends_alarm && is_due(ALARM_DEFRAG_PAUSE)
-            || is_fragmented(size) && !is_compacting && is_due(DEFRAG_PAUSE)
+            || is_wasteful && !is_compacting && is_due(DEFRAG_PAUSE)
         {
             shrunk = Some(Instant::now());
             if let Err(error) = node.database.defragment().await {
@@ -90,5 +111,19 @@ mod tests {
         assert!(!is_fragmented(size(1000, 501)));
         assert!(is_fragmented(size(65, 1)));
         assert!(!is_fragmented(size(60, 1)), "there is little to gain");
+    }
+
+    #[test]
+    fn a_file_is_rewritten_when_it_grows_despite_free_pages() {
+        let last = |sizes: &[(u64, u64)]| {
+            let mut free_space = UnusedFreeSpace::default();
+            sizes.iter().fold(false, |_, (total, in_use)| {
+                free_space.observe(Size { total_bytes: total << 20, in_use_bytes: in_use << 20 })
+            })
+        };
+        assert!(last(&[(120, 61), (135, 76)]));
+        assert!(!last(&[(120, 61), (134, 75)]));
+        assert!(!last(&[(120, 61), (120, 119), (180, 119)]), "the free pages were used first");
+        assert!(!last(&[(120, 61), (180, 121), (121, 90)]), "it was defragmented");
     }
 }
