@@ -115,7 +115,7 @@ impl Focus {
         if drawn.contains(&Choice::FrequentSnapshots) && drawn.contains(&Choice::TruncatedLog) {
             drawn.push(Choice::SmallMemory);
         }
-        if drawn.contains(&Choice::Compression) && !drawn.contains(&Choice::Pinned) {
+        if drawn.contains(&Choice::TruncatedLog) {
             drawn.push(Choice::SmallLog);
         }
         self.complete(setup, drawn)
