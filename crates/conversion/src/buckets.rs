@@ -6,6 +6,7 @@ use retcd_bbolt::{Sink, Writer};
 use retcd_state_machine::backend::{Backend, Item};
 use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::backend::{Loader, Pinned};
+use retcd_storage::progress_log::ProgressLog;
 
 use crate::Error;
 use crate::check::{Checker, Found};
@@ -126,7 +127,18 @@ pub(crate) fn load_some(
     loader: &mut impl Destination,
     is_wanted: &dyn Fn(Bucket, &[u8]) -> bool,
 ) -> Result<Found, Error> {
-    check_and_visit(source, is_wanted, |item| loader.add(item))
+    // The size includes free space, so the work ends earlier than estimated.
+    let mut progress = ProgressLog::new("converting the database", source.size()?.in_use_bytes);
+    let mut bytes = 0;
+    check_and_visit(source, is_wanted, |item| {
+        if let Item::Entry { key, value, .. } | Item::Compressed { key, stored: value, .. } = item {
+            bytes += key.len() + value.len();
+        }
+        if bytes >= TRIM_BYTES {
+            progress.add(std::mem::take(&mut bytes) as u64);
+        }
+        loader.add(item)
+    })
 }
 
 /// Reads and checks every entry.
