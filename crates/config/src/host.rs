@@ -39,10 +39,19 @@ fn mem_total(meminfo: &str) -> Option<u64> {
 
 /// The resident anonymous memory of this process, which the kernel cannot reclaim.
 pub fn anonymous_bytes() -> Option<u64> {
+    resident_and_shared_bytes().map(|(resident, shared)| resident.saturating_sub(shared))
+}
+
+/// The resident memory of the files that this process has mapped; 0 if it is unknown.
+pub fn mapped_bytes() -> u64 {
+    resident_and_shared_bytes().map_or(0, |(_, shared)| shared)
+}
+
+fn resident_and_shared_bytes() -> Option<(u64, u64)> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = statm.split(' ').skip(1).map(|number| number.parse::<u64>().ok());
-    let (resident, shared) = (pages.next()??, pages.next()??);
-    Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
+    let page_bytes = rustix::param::page_size() as u64;
+    Some((pages.next()?? * page_bytes, pages.next()?? * page_bytes))
 }
 
 pub(super) fn cores() -> usize {

@@ -9,12 +9,14 @@
 //! | ends | the member needs only recent entries, or has stalled for as long as it had progressed |
 //!
 //! Kept entries take no memory, since they are [evicted](crate::eviction). The caller keeps the WAL
-//! from [`Node::needed_index`] on, as far as its disk allows.
+//! from [`Node::needed_indexes`] on, as far as its disk allows.
 
 use std::collections::BTreeMap;
 
 use raft::ProgressState;
+use raft::eraftpb::Message;
 
+use crate::extensions;
 use crate::node::Node;
 
 /// The shortest stall that ends a catch-up after a snapshot, in election timeouts. etcd and older
@@ -68,34 +70,59 @@ impl Node {
         }
     }
 
-    /// The lowest index after which a member that is catching up needs the entries.
+    /// The members that are catching up, each with the index after which it needs the entries.
+    pub fn needed_indexes(&self) -> impl Iterator<Item = (u64, u64)> {
+        let ids = self.library.members().iter().map(|(id, _)| *id);
+        let ids =
+            ids.filter(|id| self.catch_ups.members.contains_key(id) || self.gets_snapshot(*id));
+        let positions = ids.filter_map(|id| Some((id, self.position_of(id)?)));
+        positions.filter(|(_, index)| *index >= self.library.log().compacted_index())
+    }
+
+    /// The lowest of the [needed indexes](Self::needed_indexes).
     pub fn needed_index(&self) -> Option<u64> {
-        let members = self.library.members().iter().filter(|_| self.is_leader());
-        let needs = members.filter(|(id, progress)| {
-            progress.state == ProgressState::Snapshot || self.catch_ups.members.contains_key(id)
-        });
-        let compacted = self.library.log().compacted_index();
-        needs.filter_map(|(id, _)| self.position_of(*id)).filter(|index| *index >= compacted).min()
+        self.needed_indexes().map(|(_, index)| index).min()
     }
 
     pub fn catch_up_of(&self, member: u64) -> Option<CatchUp> {
         self.catch_ups.members.get(&member).copied()
     }
 
-    /// Records that a member's match index has risen from `before`. `is_replicating`: it was not
-    /// being probed, so it has just received these entries.
-    pub(crate) fn note_acknowledgement(&mut self, member: u64, before: u64, is_replicating: bool) {
-        let Some(matched) = self.library.members().get(member).map(|it| it.matched) else { return };
-        if matched <= before {
+    /// Steps a response to an append of this leader.
+    pub(crate) fn step_append_response(&mut self, response: Message) -> raft::Result<()> {
+        let from = response.from;
+        let progress =
+            |node: &Node| node.library.members().get(from).map(|it| (it.matched, it.state));
+        let before = progress(self);
+        if before.is_some() && !response.reject && response.term == self.term() {
+            self.reports.followers.entry(from).or_default().is_installing =
+                extensions::is_installing(&response);
+        }
+        self.library.step(response)?;
+        if let Some(((before, state), (matched, _))) = before.zip(progress(self)) {
+            self.note_position(from, before, matched, state == ProgressState::Replicate);
+        }
+        Ok(())
+    }
+
+    /// Records that a member's log reaches `index`. `has_received`: the member has just received
+    /// the entries after `before`, and was not being probed.
+    pub(crate) fn note_position(
+        &mut self,
+        member: u64,
+        before: u64,
+        index: u64,
+        has_received: bool,
+    ) {
+        if index <= before || !self.is_leader() {
             return;
         }
         let expiring = self.applied_index().saturating_sub(self.catch_ups.kept_entries / 2);
-        if matched >= expiring.max(self.first_index() - 1) {
+        if index >= expiring.max(self.first_index() - 1) && !self.report_of(member).is_installing {
             self.catch_ups.members.remove(&member);
-        } else if is_replicating {
-            self.note_progress(member).received_entries += matched - before;
         } else {
-            self.note_progress(member);
+            self.note_progress(member).received_entries +=
+                if has_received { index - before } else { 0 };
         }
     }
 
@@ -122,7 +149,6 @@ impl Node {
                 (catch_up.ticks + 1, catch_up.stalled_ticks + 1);
             catch_up.stalled_ticks <= progressed.clamp(shortest, STALL_TIMEOUTS_MAX * timeout)
                 && self.library.members().get(*id).is_some()
-                && !self.relay.serves(*id)
         });
         self.keep_entries(self.catch_ups.kept_entries);
     }
@@ -141,8 +167,10 @@ impl Node {
 
     /// The index after which a member needs entries from this leader.
     fn position_of(&self, member: u64) -> Option<u64> {
-        let progress = self.library.members().get(member).filter(|_| !self.relay.serves(member))?;
+        let progress = self.library.members().get(member)?;
         Some(match progress.state {
+            // An observer's source has only recent entries, so the observer may return.
+            _ if self.relay.serves(member) => self.report_of(member).commit,
             ProgressState::Snapshot => progress.pending_snapshot,
             ProgressState::Probe => progress.next_idx - 1,
             ProgressState::Replicate => progress.matched,

@@ -8,10 +8,11 @@
 //! | `MsgProp`, `MsgReadIndex` | `logTerm` | the sender's term |
 //! | `MsgApp` | `context` is "terms" | the leader drops proposals of other terms |
 //! | `MsgAppResp` | `context` is "watchers" | the follower wants commit notices at once |
+//! | `MsgAppResp` that accepts | `rejectHint` | [`INSTALLING`] or 0 |
 //! | `MsgHeartbeat` | `logTerm` | the leader's commit index; `commit` is limited to what the follower has |
 //! | `MsgHeartbeat` to an observer | `index` | the same; it also shows that the leader supports relays |
 //! | `MsgHeartbeatResp` | `index` | the position of an observer's source among the voters, from 1 |
-//! | | `rejectHint` | the leadership priority, [`DISK_PROBLEM`] or [`INSTALLING`] |
+//! | | `rejectHint` | the leadership priority, or the bits [`DISK_PROBLEM`] and [`INSTALLING`] |
 //! | | `commit` | the follower's commit index, as far as its log is durable |
 //! | | `logTerm` | the first entry in an arbiter's log |
 //! | | `reject` | the follower's files are damaged |
@@ -80,14 +81,21 @@ const DISK_PROBLEM: u64 = 1 << 32;
 /// Likewise for a follower that installs a snapshot.
 const INSTALLING: u64 = 2 << 32;
 
+/// Marks an acknowledgement, so that the leader never takes its sender for caught up.
+pub(crate) fn set_installing(response: &mut Message) {
+    response.reject_hint = INSTALLING;
+}
+
+pub(crate) fn is_installing(response: &Message) -> bool {
+    response.reject_hint & INSTALLING != 0
+}
+
 impl FollowerState {
     pub(crate) fn write(&self, response: &mut Message) {
         response.index = self.source.map_or(0, |position| position as u64 + 1);
-        response.reject_hint = match self.report {
-            Report { has_disk_problem: true, .. } => DISK_PROBLEM,
-            Report { is_installing: true, .. } => INSTALLING,
-            Report { .. } => self.priority.into(),
-        };
+        let bits = (u64::from(self.report.has_disk_problem) * DISK_PROBLEM)
+            | (u64::from(self.report.is_installing) * INSTALLING);
+        response.reject_hint = if bits == 0 { self.priority.into() } else { bits };
         response.commit = self.report.commit;
         response.log_term = self.report.log_start.unwrap_or(0);
         response.reject = self.report.is_damaged;
@@ -102,8 +110,8 @@ impl FollowerState {
                 commit: response.commit,
                 log_start,
                 is_damaged: response.reject,
-                has_disk_problem: response.reject_hint == DISK_PROBLEM,
-                is_installing: response.reject_hint == INSTALLING,
+                has_disk_problem: response.reject_hint & DISK_PROBLEM != 0,
+                is_installing: is_installing(response),
             },
         }
     }

@@ -18,7 +18,7 @@ use raft::ProgressState;
 use raft::eraftpb::{self, MessageType};
 use retcd_api::raftpb;
 
-use crate::extensions::MemoryState;
+use crate::extensions::{self, MemoryState};
 use crate::log::ENTRY_OVERHEAD_BYTES;
 use crate::node::Node;
 
@@ -180,9 +180,12 @@ impl Node {
     }
 
     /// Converts an outgoing message, and adds this member's credit and the memory limit.
-    pub(crate) fn outgoing(&self, message: eraftpb::Message) -> raftpb::Message {
+    pub(crate) fn outgoing(&self, mut message: eraftpb::Message) -> raftpb::Message {
         let (credit, limit) = match message.msg_type {
             MessageType::MsgAppendResponse if !message.reject => {
+                if self.is_restoring() {
+                    extensions::set_installing(&mut message);
+                }
                 (self.credit_after(message.index.min(self.commit_index())), None)
             }
             MessageType::MsgHeartbeatResponse => {

@@ -323,9 +323,9 @@ impl Node {
         self.note_messages();
         let (mut output, messages) = self.library.take_output();
         let (at_once, later) = self.split(messages);
+        self.track(&output);
         output.messages = at_once.into_iter().map(|it| self.outgoing(it)).collect();
         output.messages_after_persist = later.into_iter().map(|it| self.outgoing(it)).collect();
-        self.track(&output);
         let before = self.committed_output.to_caller;
         self.drop_repeated(&mut output.committed);
         if overlaps {
@@ -551,23 +551,17 @@ impl Node {
                         return Ok(());
                     }
                 }
-                let before = self.library.members().get(from).map(|it| (it.matched, it.state));
-                self.library.step(message)?;
-                if let Some((matched, state)) = before {
-                    self.note_acknowledgement(
-                        from,
-                        matched,
-                        state == raft::ProgressState::Replicate,
-                    );
-                }
-                return Ok(());
+                return self.step_append_response(message);
             }
             MessageType::MsgHeartbeatResponse if message.term == self.term() => {
                 let FollowerState { source, priority, report } = FollowerState::read(&message);
                 self.priorities.followers.insert(from, priority);
-                self.reports.followers.insert(from, report);
+                let before = self.reports.followers.insert(from, report).unwrap_or_default();
                 self.note_commit_of(&message);
                 self.note_source(from, source, report.commit);
+                if self.relay.serves(from) {
+                    self.note_position(from, before.commit, report.commit, before.commit > 0);
+                }
             }
             MessageType::MsgPropose => {
                 self.library.step(message)?;

@@ -150,7 +150,10 @@ impl Presence {
             }
             // This includes the leader itself, whose disk may lag too.
             let written = progress.matched;
-            if written >= peer.mark.0 {
+            if progress.report.is_installing {
+                // It stops appending when its memory is full, and cannot lead.
+                peer.current_at = None;
+            } else if written >= peer.mark.0 {
                 peer.current_at = Some(if written >= commit { now } else { peer.mark.1 });
                 peer.mark = (commit, now);
             }

@@ -870,6 +870,11 @@ impl Reader {
         self.shared.stored_hash(revision, self.revision())
     }
 
+    /// The phase of the running compaction, and the work that is left in it, in a unit of its own.
+    pub fn compaction_work_left(&self) -> Option<(&'static str, u64)> {
+        self.shared.compaction_work_left()
+    }
+
     /// Reads a slice of the stored records, which verifies their checksums. Returns where the next
     /// slice begins.
     pub fn verify_records(&self, from: Revision) -> Result<Option<Revision>, Failure> {

@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::disk_space::DiskSpace;
 use crate::exports::Exports;
+use crate::log_retention::CatchUps;
 
 /// Requests that may wait for the storage thread. A client that finds the queue full is refused.
 const REQUESTS_MAX: usize = 64;
@@ -75,8 +76,7 @@ pub struct StorageHandle {
     logged_index: Arc<AtomicU64>,
     /// The revision of the last compaction whose records are removed.
     compacted: watch::Receiver<i64>,
-    /// See [`keep_log_after`](Self::keep_log_after).
-    needed_index: Arc<Mutex<Option<u64>>>,
+    catch_ups: Arc<Mutex<CatchUps>>,
     pub(crate) running_hashes: Arc<Semaphore>,
     pub(crate) waiting_hashes: Arc<Semaphore>,
     exports: Exports,
@@ -120,9 +120,12 @@ impl StorageHandle {
         self.is_abandoned.load(Ordering::Acquire)
     }
 
-    /// Sets the entry after which a member that is catching up needs the WAL.
-    pub fn keep_log_after(&self, index: Option<u64>) {
-        *self.needed_index.lock() = index;
+    /// Sets the members that are catching up, each with the index after which it needs the WAL.
+    /// Returns those whose segments were removed for lack of space since the last call.
+    pub fn keep_log_for(&self, members: Vec<(u64, u64)>) -> Vec<u64> {
+        let mut catch_ups = self.catch_ups.lock();
+        catch_ups.needed = members;
+        std::mem::take(&mut catch_ups.abandoned)
     }
 
     pub async fn defragment(&self) -> Result<Result<(), Failure>, RpcError> {
@@ -280,7 +283,7 @@ pub struct StorageRequests {
     pub(crate) last_commit: Arc<Mutex<LastCommit>>,
     pub(crate) logged_index: Arc<AtomicU64>,
     pub(crate) compacted: watch::Sender<i64>,
-    pub(crate) needed_index: Arc<Mutex<Option<u64>>>,
+    pub(crate) catch_ups: Arc<Mutex<CatchUps>>,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) memory: Arc<MemoryBudget>,
 }
@@ -309,14 +312,14 @@ pub fn channel(
         last_commit: last_commit.clone(),
         logged_index: logged_index.clone(),
         compacted,
-        needed_index: Arc::default(),
+        catch_ups: Arc::default(),
         running_hashes: Arc::new(Semaphore::new(1)),
         waiting_hashes: Arc::new(Semaphore::new(REQUESTS_MAX)),
         exports: Exports::default(),
         disk_space: disk_space.clone(),
         memory: memory.clone(),
     };
-    let (compacted, needed_index) = (compacted_sender, handle.needed_index.clone());
+    let (compacted, catch_ups) = (compacted_sender, handle.catch_ups.clone());
     (
         handle,
         StorageRequests {
@@ -328,7 +331,7 @@ pub fn channel(
             last_commit,
             logged_index,
             compacted,
-            needed_index,
+            catch_ups,
             disk_space,
             memory,
         },

@@ -2,30 +2,46 @@
 
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use retcd_storage::fs::Fs;
 use retcd_storage::wal;
 
-/// The number of segments to keep; 0 keeps all. Beyond `files_max`, these are the segments with
-/// the entries after `needed`, as long as they take no more space than is still free. If they do,
-/// or if some are gone, the others are of no use either.
-pub(crate) fn segments_for_catch_up(
+/// See [`StorageHandle::keep_log_for`](crate::StorageHandle::keep_log_for).
+#[derive(Debug, Default)]
+pub(crate) struct CatchUps {
+    pub(crate) needed: Vec<(u64, u64)>,
+    pub(crate) abandoned: Vec<u64>,
+}
+
+/// Removes the segments beyond `files_max` (0 keeps all), except for those that members need. These
+/// stay if they take no more space than is still free, unless the disk `is_short` of space.
+pub(crate) fn purge_unneeded(
     fs: &dyn Fs,
     dir: &Path,
     files_max: usize,
-    needed: Option<u64>,
-) -> usize {
-    let Some(index) = needed.filter(|_| files_max > 0) else { return files_max };
-    let (Ok(names), Ok(free_bytes)) = (wal::list_segments(fs, dir), fs.free_bytes(dir)) else {
-        return 0;
+    is_short: bool,
+    catch_ups: &Mutex<CatchUps>,
+) -> Result<(), wal::Error> {
+    let needed = catch_ups.lock().needed.clone();
+    if needed.is_empty() || files_max == 0 {
+        return wal::purge(fs, dir, files_max).map(drop);
+    }
+    let names = wal::list_segments(fs, dir)?;
+    let free_bytes = if is_short { 0 } else { fs.free_bytes(dir).unwrap_or(0) };
+    let bytes_of = |name: &wal::SegmentName| name.path(dir).metadata().map_or(0, |file| file.len());
+    let surplus = &names[..names.len().saturating_sub(files_max)];
+    // The position of each member's first segment. A reader begins with the entry that it follows.
+    let first_of = |index: u64| {
+        let last = names.iter().rposition(|name| name.first_index <= index);
+        last.or_else(|| (names[0].first_index == index + 1).then_some(0))
     };
-    let Some(first) = names.iter().rposition(|name| name.first_index <= index + 1) else {
-        return files_max;
-    };
-    // A reader begins in the segment of the entry before the first one that it needs.
-    let names = &names[first - usize::from(first > 0 && names[first].first_index > index)..];
-    let extra = &names[..names.len().saturating_sub(files_max)];
-    let bytes = extra.iter().map(|name| name.path(dir).metadata().map_or(0, |file| file.len()));
-    if bytes.sum::<u64>() <= free_bytes { files_max + extra.len() } else { files_max }
+    let firsts = needed.iter().filter_map(|(member, index)| Some((*member, first_of(*index)?)));
+    let extra = firsts.clone().filter_map(|(_, first)| surplus.get(first..));
+    let extra = extra.filter(|extra| extra.iter().map(bytes_of).sum::<u64>() <= free_bytes);
+    let removed = wal::purge(fs, dir, files_max + extra.map(<[_]>::len).max().unwrap_or(0))?;
+    let abandoned = firsts.filter(|(_, first)| *first < removed.len()).map(|(member, _)| member);
+    catch_ups.lock().abandoned.extend(abandoned);
+    Ok(())
 }
 
 /// How many WAL segments in `dir` hold the newest `log_bytes`. Uses the file sizes, since a large write extends a segment.
@@ -50,22 +66,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segments_stay_for_a_member_while_all_of_them_exist_and_fit() {
-        let dir = tempfile::tempdir().unwrap();
-        let create = |sequence: u64, bytes| {
-            let name = wal::SegmentName { sequence, first_index: 100 * sequence };
-            std::fs::File::create(name.path(dir.path())).unwrap().set_len(bytes).unwrap();
+    fn segments_stay_for_each_member_whose_segments_all_exist_and_fit() {
+        // Returns how many of nine segments are left, and the abandoned members.
+        let purge = |files_max, is_short, needed: &[(u64, u64)]| {
+            let dir = tempfile::tempdir().unwrap();
+            for sequence in 1..=9 {
+                let name = wal::SegmentName { sequence, first_index: 100 * sequence };
+                // The second one is a sparse file that is larger than the disk.
+                let bytes = if sequence == 2 { 8 << 40 } else { 1000 };
+                std::fs::File::create(name.path(dir.path())).unwrap().set_len(bytes).unwrap();
+            }
+            let catch_ups = Mutex::new(CatchUps { needed: needed.to_vec(), abandoned: Vec::new() });
+            let fs = &retcd_storage::fs::RealFs;
+            purge_unneeded(fs, dir.path(), files_max, is_short, &catch_ups).unwrap();
+            (wal::list_segments(fs, dir.path()).unwrap().len(), catch_ups.into_inner().abandoned)
         };
-        (1..=9).for_each(|sequence| create(sequence, 1000));
-        let kept = |files_max, needed| {
-            segments_for_catch_up(&retcd_storage::fs::RealFs, dir.path(), files_max, needed)
-        };
-        assert_eq!([None, Some(950), Some(350), Some(299)].map(|it| kept(2, it)), [2, 2, 7, 8]);
-        assert_eq!((kept(2, Some(99)), kept(2, Some(98))), (9, 2));
-        assert_eq!(kept(0, Some(350)), 0);
-        // A sparse file that is larger than the disk.
-        create(4, 8 << 40);
-        assert_eq!((kept(2, Some(350)), kept(2, Some(550))), (2, 5));
+        assert_eq!(purge(2, false, &[]), (2, vec![]));
+        assert_eq!(purge(2, false, &[(1, 950), (2, 98)]), (2, vec![]));
+        assert_eq!(purge(2, false, &[(1, 350), (2, 499)]), (7, vec![]));
+        assert_eq!(purge(2, false, &[(1, 99), (2, 499)]), (6, vec![1]));
+        assert_eq!(purge(1, true, &[(1, 950), (2, 499)]), (1, vec![2]));
+        assert_eq!(purge(0, false, &[(1, 150)]), (9, vec![]));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use retcd_api::{raftpb, walpb};
+use retcd_config::host::mapped_bytes;
 use retcd_config::logging;
 use retcd_http_server::memory_budget::Use;
 use retcd_replica::{
@@ -17,6 +18,7 @@ use retcd_state_machine::backend::{Backend, Batch, Failure};
 use retcd_storage::backend::LmdbBackend;
 use retcd_storage::data_dir::DataDir;
 use retcd_storage::fs::{Fs, RealFs};
+use retcd_storage::progress_log::ProgressLog;
 use retcd_storage::snapshot::{SaveTimes, Snapshots};
 use retcd_storage::wal;
 use retcd_telemetry::metrics::Metrics;
@@ -30,7 +32,7 @@ use crate::file_check::FileCheck;
 use crate::flush_policy::FlushPolicy;
 use crate::handle::{Install, LastCommit, Request, StorageRequests};
 use crate::importer::Importer;
-use crate::log_retention::{segments_for_catch_up, segments_kept};
+use crate::log_retention::{purge_unneeded, segments_kept};
 use crate::rekeying::{Need, Rekeying};
 use crate::slow_readers::SlowReaders;
 use crate::throttle;
@@ -56,6 +58,11 @@ const WARMING_PAUSE: Duration = Duration::from_millis(10);
 const LOG_POLL: Duration = Duration::from_millis(2);
 /// Keys that one slice of filling or evicting the value cache looks at.
 const CACHE_SLICE_KEYS: usize = 4096;
+/// Values that are loaded between two checks of the mapped memory. The kernel maps up to 2 MiB
+/// around each of them.
+const WARMING_STEP_KEYS: usize = 32;
+/// The growth of the mapped memory at which warming and compaction release it early.
+const MAPPED_BYTES_MAX: u64 = 32 << 20;
 
 /// The storage thread's part of the configuration.
 #[derive(Debug, Clone)]
@@ -109,11 +116,15 @@ pub struct StorageLoop {
     rekeying: Rekeying,
     is_warming: bool,
     trimmed: Instant,
+    /// The resident bytes of this process's mapped files after the last trim.
+    mapped_bytes: u64,
     compaction_due: Instant,
     /// When the running compaction began, and how many keys it has dropped.
     compacting: Option<(Instant, u64)>,
     /// Compactions may have skipped records that their hashes still need.
     is_hashing: bool,
+    /// The phase of the running compaction, the work that it has left, and its log.
+    compaction_log: Option<(&'static str, u64, ProgressLog)>,
     purged: Option<Instant>,
     /// The newest log segment at the last purge.
     segment: Option<wal::SegmentName>,
@@ -175,9 +186,11 @@ impl StorageLoop {
             rekeying: Rekeying::new(encryption),
             is_warming: true,
             trimmed: Instant::now(),
+            mapped_bytes: 0,
             compaction_due: Instant::now(),
             compacting: None,
             is_hashing: false,
+            compaction_log: None,
             purged: None,
             segment: None,
             slow_readers: SlowReaders::default(),
@@ -287,6 +300,7 @@ impl StorageLoop {
         }
         if self.has_compaction() && Instant::now() >= self.compaction_due {
             let is_full = self.compact()? == Compaction::DiskFull;
+            self.trim_if_grown();
             let pause = if is_full { SHORTAGE_PAUSE } else { self.settings.compaction_pause };
             self.compaction_due = Instant::now() + pause;
         } else if self.is_hashing && Instant::now() >= self.compaction_due {
@@ -310,10 +324,20 @@ impl StorageLoop {
             self.trim();
         }
         if self.is_warming {
-            self.is_warming = self.reader.warm(CACHE_SLICE_KEYS)?;
+            self.warm()?;
+        }
+        Ok(())
+    }
+
+    /// Loads a slice of values into the cache.
+    fn warm(&mut self) -> Result<(), Failure> {
+        for _ in 0..CACHE_SLICE_KEYS / WARMING_STEP_KEYS {
+            self.is_warming = self.reader.warm(WARMING_STEP_KEYS)?;
             if !self.is_warming {
                 self.trim();
+                break;
             }
+            self.trim_if_grown();
         }
         Ok(())
     }
@@ -395,6 +419,13 @@ impl StorageLoop {
         if let Err(error) = self.database.backend.trim_resident() {
             tracing::debug!(%error, "pages of the database stay in memory");
         }
+        self.mapped_bytes = mapped_bytes();
+    }
+
+    fn trim_if_grown(&mut self) {
+        if mapped_bytes() > self.mapped_bytes + MAPPED_BYTES_MAX {
+            self.trim();
+        }
     }
 
     /// Drops a slice of compacted records.
@@ -429,6 +460,7 @@ impl StorageLoop {
                 if let Some((_, dropped)) = &mut self.compacting {
                     *dropped += count as u64;
                 }
+                self.log_compaction_progress();
                 let pause_ms = started.elapsed().as_secs_f64() * 1000.0;
                 let metrics = &self.database.metrics;
                 metrics.mvcc_db_compaction_keys_total.add(count as u64);
@@ -459,6 +491,18 @@ impl StorageLoop {
             );
         }
         Ok(step)
+    }
+
+    fn log_compaction_progress(&mut self) {
+        let before = self.compaction_log.take();
+        self.compaction_log =
+            self.reader.compaction_work_left().map(|(phase, left)| match before {
+                Some((known, before, mut log)) if known == phase && before >= left => {
+                    log.add(before - left);
+                    (phase, left, log)
+                }
+                _ => (phase, left, ProgressLog::new(phase, left)),
+            });
     }
 
     /// Replaces the database by a received one. Returns false on a failure, which the commit loop reports and which stops the member.
@@ -532,14 +576,18 @@ impl StorageLoop {
             .map_err(|error| error.to_string())
             .and_then(|_| {
                 let dir = self.data_dir.layout().wal_dir();
-                let (fs, needed) = (&*self.fs, *self.requests.needed_index.lock());
                 let files_max = match self.settings.log_bytes {
                     Some(bytes) => segments_kept(&dir, bytes),
-                    None => segments_for_catch_up(fs, &dir, self.settings.wal_files_max, needed),
+                    None => self.settings.wal_files_max,
                 };
-                wal::purge(&*self.fs, &dir, limit(files_max))
-                    .map(drop)
-                    .map_err(|error| error.to_string())
+                purge_unneeded(
+                    &*self.fs,
+                    &dir,
+                    limit(files_max),
+                    is_short,
+                    &self.requests.catch_ups,
+                )
+                .map_err(|error| error.to_string())
             });
         if let Err(error) = purged {
             tracing::warn!(error, "could not remove old files");

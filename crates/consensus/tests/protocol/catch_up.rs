@@ -4,7 +4,7 @@ use bytes::Bytes;
 use retcd_api::raftpb::{Entry, Message, MessageType};
 use retcd_consensus::Node;
 
-use crate::leader::{answer, follower, leader, work};
+use crate::leader::{answer, deliver, follower, leader, work};
 
 const KEPT_ENTRIES: u64 = 10;
 const INSTALLING: u64 = 2 << 32;
@@ -106,4 +106,28 @@ fn a_lagging_follower_measures_its_own_rate_and_that_of_the_leader() {
     }
     let pace = node.pace().unwrap();
     assert_eq!((pace.ticks, pace.applied, pace.committed), (100, 100, 300));
+}
+
+#[test]
+fn the_acknowledgement_of_a_snapshot_says_that_it_is_not_installed_yet() {
+    let mut node = leader();
+    node.report_unreachable(2);
+    node.propose(vec![Bytes::from_static(b"x")]).unwrap();
+    work(&mut node);
+    acknowledge(&mut node, 3, 2);
+    node.compact_log(2);
+    node.step(answer(MessageType::MsgHeartbeatResp, 2, 1)).unwrap();
+    let snapshot = work(&mut node).into_iter().find(|it| it.r#type() == MessageType::MsgSnap);
+    let mut receiver = follower();
+    receiver.step(snapshot.unwrap()).unwrap();
+    deliver(&mut receiver, &mut node);
+    let peer = node.status().progress.remove(1);
+    assert_eq!((peer.matched, peer.report.is_installing, node.needed_index()), (2, true, Some(2)));
+
+    receiver.applied(2);
+    node.tick();
+    let heartbeat = work(&mut node).into_iter().rfind(|it| it.to == 2);
+    receiver.step(heartbeat.unwrap()).unwrap();
+    deliver(&mut receiver, &mut node);
+    assert!(!node.status().progress[1].report.is_installing);
 }

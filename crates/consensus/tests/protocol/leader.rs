@@ -263,7 +263,7 @@ fn a_follower_with_watchers_learns_at_once_what_is_committed() {
 }
 
 /// The messages of `node` for the other one are stepped there.
-fn deliver(node: &mut Node, to: &mut Node) {
+pub(crate) fn deliver(node: &mut Node, to: &mut Node) {
     let id = to.id();
     for message in work(node).into_iter().filter(|message| message.to == id) {
         to.step(message).unwrap();

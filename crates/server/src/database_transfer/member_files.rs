@@ -232,6 +232,7 @@ impl Leadership for Leader {
             let holds_keys = self.reader.member(peer.id).is_some_and(|it| it.holds_keys());
             peer.id != self.node.local.member_id()
                 && peer.state == ProgressState::Replicate
+                && !peer.report.is_installing
                 && holds_keys
         });
         peers.sort_by_key(|peer| Reverse(peer.matched));

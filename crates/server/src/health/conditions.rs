@@ -117,6 +117,10 @@ fn read_delay(health: &Health, has_log_stalled: bool) -> Option<(Code, String)> 
                     entries; if the arbiter's log does not reach far enough, the member with the \
                     newest data has to return";
         (Code::ArbiterLeads, text.to_owned())
+    } else if health.node.replica.raft().is_restoring() && !has_log_stalled {
+        let text = "this member lags behind the leader, and is installing a snapshot; requests wait \
+                    until it has built the key index";
+        (Code::Lagging, text.to_owned())
     } else if status.is_catching_up() && !has_log_stalled {
         let text =
             "this member lags behind the leader; linearizable reads wait until it has caught up";

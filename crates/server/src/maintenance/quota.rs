@@ -36,6 +36,8 @@ pub(crate) struct QuotaCheck {
     reader: Reader,
     /// By the ID of the receiver.
     refusals: Arc<Mutex<BTreeMap<u64, Refusal>>>,
+    /// By the ID of the receiver: the size of its last snapshot, and [`wal_bytes`] before that.
+    sent: Arc<Mutex<BTreeMap<u64, (u64, u64)>>>,
 }
 
 struct Refusal {
@@ -69,7 +71,7 @@ struct Quota {
 
 impl QuotaCheck {
     pub(crate) fn new(config: Arc<Config>, node: Node, reader: Reader) -> Self {
-        QuotaCheck { config, node, reader, refusals: Arc::default() }
+        QuotaCheck { config, node, reader, refusals: Arc::default(), sent: Arc::default() }
     }
 
     /// Each quota that is exceeded without an alarm.
@@ -100,14 +102,22 @@ impl QuotaCheck {
 
     /// Whether member `id` may run etcd, and reach its quota while it replays the log. If it lacks
     /// a compaction, its file and the log may hold any amount of data that this member has dropped.
+    /// After a snapshot, that amount is at most the snapshot and the log since then.
     pub(crate) async fn may_exceed(&self, id: u64, lacks_compaction: bool) -> bool {
         let Some(member) = self.reader.member(id).filter(|_| !self.reader.is_retcd(id)) else {
             return false;
         };
         let quota = self.quota_of(&member).await;
-        quota.is_some_and(|quota| {
-            lacks_compaction || !self.fits(database_bytes_max(&self.reader), quota)
-        })
+        let has_snapshot =
+            self.node.replica.raft().catch_up_of(id).is_some_and(|it| it.has_snapshot);
+        let bytes = match self.sent.lock().get(&id).filter(|_| has_snapshot) {
+            _ if !lacks_compaction => Some(0),
+            // Pages may be half empty.
+            Some((bytes, logged)) => Some(bytes + 2 * (wal_bytes(&self.node) - logged)),
+            None => None,
+        };
+        let bytes = bytes.map(|bytes| bytes.max(database_bytes_max(&self.reader)));
+        quota.is_some_and(|quota| !bytes.is_some_and(|bytes| self.fits(bytes, quota)))
     }
 
     async fn open_for(&self, member: &Member, message: Message) -> io::Result<OutgoingSnapshot> {
@@ -171,6 +181,12 @@ impl QuotaCheck {
     }
 }
 
+/// The bytes that this process has written to the WAL.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a positive size")]
+fn wal_bytes(node: &Node) -> u64 {
+    node.local.metrics().disk_wal_write_bytes_total.get() as u64
+}
+
 fn reason(member: u64, size: Size, quota: Quota) -> String {
     let (owner, hosts) = if quota.is_assumed {
         ("is assumed to have this member's", "that member and on the retcd voters")
@@ -194,11 +210,15 @@ impl SnapshotSource for QuotaCheck {
     ) -> BoxFuture<io::Result<OutgoingSnapshot>> {
         let (check, receiver) = (self.clone(), message.to);
         Box::pin(async move {
+            let logged = wal_bytes(&check.node);
             let snapshot = match (encoding, check.reader.member(receiver)) {
                 (Encoding::Bbolt, Some(member)) => check.open_for(&member, message).await?,
                 _ => check.node.database.exporter().open(message, encoding).await?,
             };
             check.refusals.lock().remove(&receiver);
+            let mut sent = check.sent.lock();
+            sent.retain(|id, _| check.reader.member(*id).is_some());
+            sent.insert(receiver, (snapshot.bytes, logged));
             Ok(snapshot)
         })
     }

@@ -41,21 +41,15 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
         // An open reader would keep purged segments on the disk.
         readers.retain(|_, (_, used)| used.elapsed() < node.local.election_timeout());
         checked.retain(|_, at| at.elapsed() < node.local.request_timeout());
-        let all = {
-            let raft = node.replica.raft();
-            node.database.storage().keep_log_after(raft.needed_index());
-            node.status.outrun.lock().retain(|member, _| raft.catch_up_of(*member).is_some());
-            raft.evicted_entries()
-        };
+        keep_wal(node);
+        let all = node.replica.raft().evicted_entries();
         if all.is_empty() {
             tokio::time::sleep(if readers.is_empty() { idle_poll } else { BUSY_POLL }).await;
         }
         for wanted @ EvictedEntries { member, first, last, term, .. } in all {
-            // After a snapshot the member has no more history than if it had followed the leader.
-            let catch_up = node.replica.raft().catch_up_of(member);
-            let lacks_compaction =
-                first <= compaction_index && !catch_up.is_some_and(|it| it.has_snapshot);
-            if !checked.contains_key(&member) && may_exceed_quota(member, lacks_compaction).await {
+            if !checked.contains_key(&member)
+                && may_exceed_quota(member, first <= compaction_index).await
+            {
                 node.replica.raft().compact_log(first);
                 continue;
             }
@@ -69,12 +63,7 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
                     readers.insert(member, (reader, Instant::now()));
                     continue;
                 }
-                Ok(None) => {
-                    if let Some(catch_up) = catch_up.filter(|it| it.has_snapshot) {
-                        node.status.outrun.lock().insert(member, outrun(node, member, catch_up));
-                    }
-                    "the segment was purged; see --max-wals".to_owned()
-                }
+                Ok(None) => "the segment was purged; see --max-wals".to_owned(),
                 Err(error) => error.to_string(),
             };
             tracing::warn!(
@@ -88,12 +77,23 @@ pub(crate) async fn send_evicted_entries<F: Future<Output = bool>>(
     }
 }
 
-/// The status of a leader that could not keep the log for a member after its snapshot.
+/// Tells the storage thread which entries the members need, and learns for which it lacked space.
+fn keep_wal(node: &Node) {
+    let (storage, raft) = (node.database.storage(), node.replica.raft());
+    let abandoned = storage.keep_log_for(raft.needed_indexes().collect());
+    let mut problems = node.status.outrun.lock();
+    problems.retain(|member, _| raft.catch_up_of(*member).is_some());
+    for member in abandoned {
+        problems.extend(raft.catch_up_of(member).map(|it| (member, outrun(node, member, it))));
+    }
+}
+
+/// The status of a leader that could not keep the log for a member.
 fn outrun(node: &Node, member: u64, catch_up: CatchUp) -> String {
     let committed = node.replica.committed().saturating_sub(catch_up.first_commit);
     let per_second = |entries| per_second(node, entries, catch_up.ticks);
     format!(
-        "member {member:x} cannot catch up, and needs another snapshot: it has received {} \
+        "member {member:x} cannot catch up, and will need a new snapshot: it has received {} \
          entries/s while the cluster has committed {} entries/s, and the leader's disk cannot keep \
          more of the WAL; add disk space or reduce the writes",
         per_second(catch_up.received_entries),

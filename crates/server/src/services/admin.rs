@@ -32,6 +32,10 @@ impl HealthSource for Services {
     }
 
     async fn serializable_read(&self) -> Result<(), String> {
+        // A liveness probe must not end a member that is building the index of a snapshot.
+        if self.reader.is_reloading() {
+            return Ok(());
+        }
         self.read_probe_key().await
     }
 

@@ -185,7 +185,8 @@ fn check_caught_up(services: &Services, id: u64) -> Result<(), RpcError> {
     let learner = peer(id).filter(|peer| peer.is_learner);
     match (learner, peer(status.id)) {
         (Some(learner), Some(leader))
-            if learner.matched * 100 < leader.matched * CAUGHT_UP_PERCENT =>
+            if learner.matched * 100 < leader.matched * CAUGHT_UP_PERCENT
+                || learner.report.is_installing =>
         {
             Err(RpcError::LearnerNotReady)
         }

@@ -122,6 +122,11 @@ async fn transfer(
     if services.reader.member(to).is_none_or(|member| !member.is_full_voter()) {
         return Err(RpcError::BadLeaderTransferee);
     }
+    if node.replica.status().progress.iter().any(|it| it.id == to && it.report.is_installing) {
+        let text =
+            format!("etcdserver: member {to:x} cannot lead until it has installed its snapshot");
+        return Err(RpcError::other(Code::FailedPrecondition, text));
+    }
     if node.status.leader() != Some(to)
         && !node.leadership.transfer_leader_and_wait(to, services.config.request_timeout()).await
     {

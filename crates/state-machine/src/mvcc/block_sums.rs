@@ -65,6 +65,11 @@ impl BlockSums {
         self.revision
     }
 
+    /// The number of complete blocks.
+    pub(crate) fn count(&self) -> usize {
+        self.blocks.len()
+    }
+
     /// Adds a record above all others.
     pub(super) fn push(&mut self, record: &StoredRecord) {
         if self

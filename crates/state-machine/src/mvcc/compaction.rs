@@ -180,6 +180,20 @@ impl Shared {
         Ok(CompactionStep::Work(batch))
     }
 
+    /// See [`Reader::compaction_work_left`](crate::Reader::compaction_work_left).
+    pub(crate) fn compaction_work_left(&self) -> Option<(&'static str, u64)> {
+        let store = self.store.read();
+        let (job, progress) =
+            (*store.compactions.jobs.front()?, store.compactions.progress.clone());
+        drop(store);
+        let progress = progress.lock();
+        (!progress.is_done).then(|| match progress.next {
+            Next::New(from) => ("compacting new records", job.target.abs_diff(from.main)),
+            Next::Old(block) => ("compacting old records", (progress.sums.count() - block) as u64),
+            Next::Tombstones => ("compacting tombstones", progress.tombstones.len() as u64),
+        })
+    }
+
     /// Sums a slice of the skipped runs. Returns true if more remain.
     pub(crate) fn compaction_hash_step(&self, records: usize) -> Result<bool, Failure> {
         let (progress, backend, generation) = {

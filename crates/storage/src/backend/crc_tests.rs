@@ -14,7 +14,7 @@ fn check(backend: &LmdbBackend, records: &Records) -> (usize, usize) {
     let mut rest = records.iter();
     let mut visit = |_: &[u8], head: &[u8], whole: Option<(usize, u32)>| {
         let (_, record) = rest.next().unwrap();
-        let found = whole.unwrap_or((head.len(), crc32c::crc32c(head)));
+        let found = whole.unwrap_or_else(|| (head.len(), crc32c::crc32c(head)));
         assert_eq!(found, (record.len(), crc32c::crc32c(record)));
         ControlFlow::Continue(())
     };
