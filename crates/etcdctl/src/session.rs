@@ -159,6 +159,39 @@ impl Session {
         self.connector.client.clone()
     }
 
+    /// Makes a call whose duration grows with the data. Without an explicit `--command-timeout` it
+    /// may take as long as the member keeps responding to status requests.
+    pub(crate) async fn while_responsive<T>(
+        &self,
+        client: &Client,
+        call: impl AsyncFnOnce(Client) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        const INTERVAL: Duration = Duration::from_secs(1);
+        let patient = client.without_timeout();
+        // An unreachable member gets the call with its timeout, so that it fails as in etcd.
+        if self.is_timeout_given || tokio::time::timeout(INTERVAL, patient.status()).await.is_err()
+        {
+            return call(client.clone()).await;
+        }
+        let silence = async {
+            loop {
+                tokio::time::sleep(INTERVAL).await;
+                let began = std::time::Instant::now();
+                // A refusal is a response, too.
+                if let Err(error) = client.status().await
+                    && began.elapsed() >= self.command_timeout()
+                {
+                    return Err(error);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = call(patient) => result,
+            result = silence => result,
+        }
+    }
+
     /// The client for streams, without a time limit.
     pub(crate) fn stream_client(&self) -> Client {
         let client = self.connector.client.clone();

@@ -26,9 +26,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let session = Session::open(invocation)?;
     let request = CompactionRequest { revision, physical: invocation.flags.bool("physical") };
     let ticker = Ticker::elapsed("compaction");
-    session
-        .block_on(session.client().compact(request))
-        .map_err(|error| failure::request(&error))?;
+    let client = session.client();
+    let result = if request.physical {
+        session.block_on(session.while_responsive(&client, async |it| it.compact(request).await))
+    } else {
+        session.block_on(client.compact(request))
+    };
+    result.map_err(|error| failure::request(&error))?;
     drop(ticker);
     write_out(format!("compacted revision {revision}\n").as_bytes())
 }

@@ -35,7 +35,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let client =
             session.client_of(&endpoint).map_err(|error| Failure::bad_args(error.to_string()))?;
         let start = Instant::now();
-        let result = session.block_on(client.defragment());
+        let call = async |client: retcd_client::Client| client.defragment().await;
+        let result = session.block_on(session.while_responsive(&client, call));
         let took = duration::format(start.elapsed());
         let mut progress = ticker.progress();
         progress.hide();

@@ -262,7 +262,7 @@ fn hash_kv(invocation: &Invocation) -> Result<(), Failure> {
     let session = Session::open(invocation)?;
     let hash = async |client: Client| {
         let _ticker = Ticker::elapsed("hashkv");
-        client.hash_kv(revision).await
+        session.while_responsive(&client, async |client| client.hash_kv(revision).await).await
     };
     let (all, failure) = call_each(&session, "hash", hash)?;
     session.print(&Reply::EndpointHashKv(&all))?;
