@@ -176,15 +176,12 @@ async fn a_member_without_a_log_does_not_bootstrap_whatever_is_left_of_its_datab
     }
 }
 
-/// Nothing that the leader serves needs the damaged value: it has that in memory.
-#[tokio::test]
-async fn a_leader_that_finds_damage_in_a_snapshot_hands_over_and_catches_up_again() {
-    const VALUE: &[u8] = b"a value that is found in a file";
-    let mut cluster = Cluster::start(Plan::new(3)).await;
-    let leader = cluster.leader().await;
+const VALUE: &[u8] = b"a value that is found in a file";
+
+async fn put_and_damage_value(cluster: &Cluster, slot: usize) {
     let put = PutRequest { key: "k".into(), value: VALUE.into(), ..Default::default() };
-    KvClient::new(cluster.channel(leader)).put(put).await.unwrap();
-    let path = cluster.data_dir(leader).join("member/snap/db");
+    KvClient::new(cluster.channel(slot)).put(put).await.unwrap();
+    let path = cluster.data_dir(slot).join("member/snap/db");
     let at = until(TIMEOUT, async || {
         let bytes = std::fs::read(&path).unwrap();
         let at = bytes.windows(VALUE.len()).position(|window| window == VALUE);
@@ -192,6 +189,27 @@ async fn a_leader_that_finds_damage_in_a_snapshot_hands_over_and_catches_up_agai
     })
     .await;
     flip_at(&path, at, 0);
+}
+
+/// The first pass of the scrub begins after a minute.
+#[tokio::test]
+async fn a_member_finds_damage_in_a_record_that_nobody_reads() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.others(&[leader])[0];
+    put_and_damage_value(&cluster, follower).await;
+    let limit = Duration::from_secs(60) + CLUSTER_TIMEOUT;
+    cluster.process(follower).expect("files of this member are damaged", limit);
+    cluster.process(follower).expect("this member has caught up", 2 * CLUSTER_TIMEOUT);
+    until_caught_up(&mut cluster, follower).await;
+}
+
+/// Nothing that the leader serves needs the damaged value: it has that in memory.
+#[tokio::test]
+async fn a_leader_that_finds_damage_in_a_snapshot_hands_over_and_catches_up_again() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    let leader = cluster.leader().await;
+    put_and_damage_value(&cluster, leader).await;
     let mut maintenance = MaintenanceClient::new(cluster.channel(leader));
     let snapshot = maintenance.snapshot(SnapshotRequest {}).await;
     assert!(snapshot.is_err() || snapshot.unwrap().into_inner().message().await.is_err());
