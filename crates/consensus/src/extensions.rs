@@ -10,6 +10,7 @@
 //! | `MsgAppResp` | `context` is "watchers" | the follower wants commit notices at once |
 //! | `MsgAppResp` that accepts | `rejectHint` | [`INSTALLING`] or 0 |
 //! | `MsgHeartbeat` | `logTerm` | the leader's commit index; `commit` is limited to what the follower has |
+//! | `MsgHeartbeat` | `rejectHint` is 1 | the leader reads [`INSTALLING`] |
 //! | `MsgHeartbeat` to an observer | `index` | the same; it also shows that the leader supports relays |
 //! | `MsgHeartbeatResp` | `index` | the position of an observer's source among the voters, from 1 |
 //! | | `rejectHint` | the leadership priority, or the bits [`DISK_PROBLEM`] and [`INSTALLING`] |
@@ -84,6 +85,14 @@ const INSTALLING: u64 = 2 << 32;
 /// Marks an acknowledgement, so that the leader never takes its sender for caught up.
 pub(crate) fn set_installing(response: &mut Message) {
     response.reject_hint = INSTALLING;
+}
+
+pub(crate) fn set_reads_installing(heartbeat: &mut Message) {
+    heartbeat.reject_hint = 1;
+}
+
+pub(crate) fn reads_installing(heartbeat: &Message) -> bool {
+    heartbeat.reject_hint == 1
 }
 
 pub(crate) fn is_installing(response: &Message) -> bool {

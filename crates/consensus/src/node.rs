@@ -322,8 +322,13 @@ impl Node {
         assert!(!overlaps || self.may_overlap(), "the previous output is still being written");
         self.note_messages();
         let (mut output, messages) = self.library.take_output();
-        let (at_once, later) = self.split(messages);
         self.track(&output);
+        let (at_once, mut later) = self.split(messages);
+        // etcd and older releases would take this member for caught up, and might promote it.
+        // They probe it again after each heartbeat.
+        if self.is_restoring() && self.reports.informed_term != self.term() {
+            later.retain(|message| message.msg_type != MessageType::MsgAppendResponse);
+        }
         output.messages = at_once.into_iter().map(|it| self.outgoing(it)).collect();
         output.messages_after_persist = later.into_iter().map(|it| self.outgoing(it)).collect();
         let before = self.committed_output.to_caller;
@@ -576,6 +581,9 @@ impl Node {
     /// Steps a heartbeat, and adds this member's state to the response.
     fn step_heartbeat(&mut self, message: Message) -> raft::Result<()> {
         self.note_leaders_commit(&message);
+        if extensions::reads_installing(&message) {
+            self.reports.informed_term = self.reports.informed_term.max(message.term);
+        }
         self.reports.note_leaders_commit(extensions::leaders_commit(&message));
         let (source, priority) = (self.source_position(), self.priorities.reported());
         let state = FollowerState { source, priority, report: self.report_of(self.id()) };

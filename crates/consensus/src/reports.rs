@@ -50,6 +50,8 @@ pub(crate) struct Reports {
     /// The applied index and `leaders_commit` when the measurement began, and the ticks since then.
     measuring: Option<(u64, u64, usize)>,
     pace: Option<Pace>,
+    /// The last term whose leader has said that it reads [`Report::is_installing`].
+    pub(crate) informed_term: u64,
     pub(crate) followers: BTreeMap<u64, Report>,
 }
 

@@ -8,6 +8,10 @@ const ERROR_PREFIX: &str = "etcdserver: ";
 /// How retcd 0.2.2 and older, which have no codes, report [`Code::RestartWouldFail`].
 const OLD_RESTART_ERROR: &str = "etcdserver: a restart of this member would fail";
 
+/// The evidence of [`Code::Lagging`] at a member that only needs time.
+pub const INSTALLING: &str = "this member lags behind the leader, and is installing a snapshot; \
+                              requests wait until it has built the key index";
+
 pub fn new(code: Code, evidence: &str) -> Condition {
     let mut condition = Condition::default();
     condition.set_code(code);

@@ -333,6 +333,10 @@ impl MemberFacts {
         self.condition(code).is_some()
     }
 
+    pub(crate) fn is_installing(&self) -> bool {
+        self.condition(Code::Lagging).is_some_and(|it| it.evidence == crate::condition::INSTALLING)
+    }
+
     pub(crate) fn reaches(&self, other: &MemberFacts) -> Option<bool> {
         let lists = |from: &MemberFacts, to: &MemberFacts| {
             Some(from.reached_peers.as_ref().ok()?.contains(&to.id()))

@@ -133,6 +133,7 @@ impl MemberFacts {
     pub(crate) fn stall(&self) -> Option<(&'static str, String)> {
         let (id, problem) = match self.by_leader {
             _ if self.has_leader() == Some(false) => ("no-leader", "has no leader"),
+            _ if self.is_installing() => ("member-lagging", "is installing a snapshot"),
             _ if self.unapplied_entries > 0 => {
                 let count = self.unapplied_entries;
                 let problem = format!("lags behind the leader by at least {count} entries");

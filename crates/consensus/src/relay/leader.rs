@@ -45,6 +45,7 @@ impl Node {
             }
             let is_observer = self.observers.contains(&message.to);
             extensions::set_leaders_commit(message, self.commit_index(), is_observer);
+            extensions::set_reads_installing(message);
             !is_observer
                 || self.relay.got_heartbeat.insert(message.to)
                 || message.context.is_empty()

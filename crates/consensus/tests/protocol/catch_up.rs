@@ -119,6 +119,12 @@ fn the_acknowledgement_of_a_snapshot_says_that_it_is_not_installed_yet() {
     node.step(answer(MessageType::MsgHeartbeatResp, 2, 1)).unwrap();
     let snapshot = work(&mut node).into_iter().find(|it| it.r#type() == MessageType::MsgSnap);
     let mut receiver = follower();
+    receiver.step(snapshot.clone().unwrap()).unwrap();
+    assert_eq!(work(&mut receiver), [], "the leader may be etcd");
+
+    let mut receiver = follower();
+    node.tick();
+    deliver(&mut node, &mut receiver);
     receiver.step(snapshot.unwrap()).unwrap();
     deliver(&mut receiver, &mut node);
     let peer = node.status().progress.remove(1);

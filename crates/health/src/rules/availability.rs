@@ -122,8 +122,12 @@ fn doubt_loss(facts: &Facts, member: &MemberFacts, check: &mut Check) {
 fn progress(facts: &Facts, member: &MemberFacts, check: &mut Check) {
     let Some((id, problem)) = member.stall().filter(|_| !member.is_damaged()) else { return };
     let severity = Severity::critical_if(id != "member-lagging" && member.is_voter());
-    let text = "Look for network and disk errors, and repair their cause. The member then catches \
-                up by itself.";
+    let text = if member.is_installing() {
+        "Wait until the member has built its key index. Its log shows the remaining time."
+    } else {
+        "Look for network and disk errors, and repair their cause. The member then catches up by \
+         itself."
+    };
     let remedy = if facts.has_quorum() {
         Remedy::repair(member, text, [read_log()])
     } else {

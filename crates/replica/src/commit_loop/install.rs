@@ -2,6 +2,7 @@
 //!
 //! The log confirms the snapshot first, so after a crash the next start completes the installation.
 //! The member therefore acknowledges the snapshot at once, and appends while it builds the index.
+//! Raft withholds these acknowledgements from a leader that cannot tell that the member installs.
 
 use retcd_api::walpb;
 use retcd_failpoints::hit;

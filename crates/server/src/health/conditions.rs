@@ -112,15 +112,13 @@ fn read_delay(health: &Health, has_log_stalled: bool) -> Option<(Code, String)> 
     let has_leader = status.leader().is_some();
     Some(if status.is_learner_without_leader() {
         (Code::NoLeader, "this member has no vote, and waits for contact with a leader".to_owned())
+    } else if health.node.replica.raft().is_restoring() && !has_log_stalled {
+        (Code::Lagging, condition::INSTALLING.to_owned())
     } else if has_leader && status.serving_leader().is_none() {
         let text = "the arbiter leads, so nothing is served until a member with keys has all \
                     entries; if the arbiter's log does not reach far enough, the member with the \
                     newest data has to return";
         (Code::ArbiterLeads, text.to_owned())
-    } else if health.node.replica.raft().is_restoring() && !has_log_stalled {
-        let text = "this member lags behind the leader, and is installing a snapshot; requests wait \
-                    until it has built the key index";
-        (Code::Lagging, text.to_owned())
     } else if status.is_catching_up() && !has_log_stalled {
         let text =
             "this member lags behind the leader; linearizable reads wait until it has caught up";
