@@ -184,7 +184,7 @@ settings! {
     max_learners(i64) = "max-learners";
     /// `--downgrade-check-time`: how often the leader checks whether a downgrade has finished, 0 = never. Default: `5s`.
     downgrade_check_time(duration) = "downgrade-check-time";
-    /// `--snapshot-catchup-entries`: entries that a slow follower can get instead of a snapshot; beyond 16 MiB they are read from the WAL (0 is replaced by 5000). Default: `5000`.
+    /// `--snapshot-catchup-entries`: entries that a follower may miss without needing a snapshot, per million records or GiB of data; beyond 16 MiB they are read from the WAL (0 is replaced by 5000). Default: `5000`.
     snapshot_catchup_entries(u64) = "snapshot-catchup-entries";
     /// `--force-new-cluster`: restart as a one-member cluster from existing data. Default: `false`.
     force_new_cluster(bool) = "force-new-cluster";
