@@ -44,6 +44,7 @@ mod interrupts;
 mod job;
 mod lease_session;
 mod log;
+mod long_call;
 #[cfg(test)]
 mod manual;
 mod overview;

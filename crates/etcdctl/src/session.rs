@@ -13,7 +13,7 @@ use crate::diagnosis::{self, Stage};
 use crate::failure;
 use crate::print::{Format, Printer, Reply};
 use crate::security::Security;
-use crate::{log, password};
+use crate::{log, long_call, password};
 use retcd_command_line::{Exit, Failure};
 use retcd_command_line::{Flag, Flags, Invocation};
 use retcd_net::discovery::{self, ClientRecord};
@@ -166,30 +166,14 @@ impl Session {
         client: &Client,
         call: impl AsyncFnOnce(Client) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        const INTERVAL: Duration = Duration::from_secs(1);
         let patient = client.without_timeout();
+        let first_probe = tokio::time::timeout(long_call::PROBE_INTERVAL, patient.status());
         // An unreachable member gets the call with its timeout, so that it fails as in etcd.
-        if self.is_timeout_given || tokio::time::timeout(INTERVAL, patient.status()).await.is_err()
-        {
+        if self.is_timeout_given || first_probe.await.is_err() {
             return call(client.clone()).await;
         }
-        let silence = async {
-            loop {
-                tokio::time::sleep(INTERVAL).await;
-                let began = std::time::Instant::now();
-                // A refusal is a response, too.
-                if let Err(error) = client.status().await
-                    && began.elapsed() >= self.command_timeout()
-                {
-                    return Err(error);
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            result = call(patient) => result,
-            result = silence => result,
-        }
+        let probe = async || client.status().await.map(drop);
+        long_call::while_responsive(call(patient.clone()), probe, self.command_timeout()).await
     }
 
     /// The client for streams, without a time limit.
