@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::disk_space::DiskSpace;
 use crate::exports::Exports;
-use crate::log_retention::CatchUps;
+use crate::log_retention::NeededLog;
 
 /// Requests that may wait for the storage thread. A client that finds the queue full is refused.
 const REQUESTS_MAX: usize = 64;
@@ -76,7 +76,7 @@ pub struct StorageHandle {
     logged_index: Arc<AtomicU64>,
     /// The revision of the last compaction whose records are removed.
     compacted: watch::Receiver<i64>,
-    catch_ups: Arc<Mutex<CatchUps>>,
+    needed_log: Arc<Mutex<NeededLog>>,
     pub(crate) running_hashes: Arc<Semaphore>,
     pub(crate) waiting_hashes: Arc<Semaphore>,
     exports: Exports,
@@ -123,9 +123,9 @@ impl StorageHandle {
     /// Sets the members that are catching up, each with the index after which it needs the WAL.
     /// Returns those whose segments were removed for lack of space since the last call.
     pub fn keep_log_for(&self, members: Vec<(u64, u64)>) -> Vec<u64> {
-        let mut catch_ups = self.catch_ups.lock();
-        catch_ups.needed = members;
-        std::mem::take(&mut catch_ups.abandoned)
+        let mut needed_log = self.needed_log.lock();
+        needed_log.needed = members;
+        std::mem::take(&mut needed_log.abandoned)
     }
 
     pub async fn defragment(&self) -> Result<Result<(), Failure>, RpcError> {
@@ -283,7 +283,7 @@ pub struct StorageRequests {
     pub(crate) last_commit: Arc<Mutex<LastCommit>>,
     pub(crate) logged_index: Arc<AtomicU64>,
     pub(crate) compacted: watch::Sender<i64>,
-    pub(crate) catch_ups: Arc<Mutex<CatchUps>>,
+    pub(crate) needed_log: Arc<Mutex<NeededLog>>,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) memory: Arc<MemoryBudget>,
 }
@@ -312,14 +312,14 @@ pub fn channel(
         last_commit: last_commit.clone(),
         logged_index: logged_index.clone(),
         compacted,
-        catch_ups: Arc::default(),
+        needed_log: Arc::default(),
         running_hashes: Arc::new(Semaphore::new(1)),
         waiting_hashes: Arc::new(Semaphore::new(REQUESTS_MAX)),
         exports: Exports::default(),
         disk_space: disk_space.clone(),
         memory: memory.clone(),
     };
-    let (compacted, catch_ups) = (compacted_sender, handle.catch_ups.clone());
+    let (compacted, needed_log) = (compacted_sender, handle.needed_log.clone());
     (
         handle,
         StorageRequests {
@@ -331,7 +331,7 @@ pub fn channel(
             last_commit,
             logged_index,
             compacted,
-            catch_ups,
+            needed_log,
             disk_space,
             memory,
         },

@@ -8,7 +8,7 @@ use retcd_storage::wal;
 
 /// See [`StorageHandle::keep_log_for`](crate::StorageHandle::keep_log_for).
 #[derive(Debug, Default)]
-pub(crate) struct CatchUps {
+pub(crate) struct NeededLog {
     pub(crate) needed: Vec<(u64, u64)>,
     pub(crate) abandoned: Vec<u64>,
 }
@@ -20,9 +20,9 @@ pub(crate) fn purge_unneeded(
     dir: &Path,
     files_max: usize,
     is_short: bool,
-    catch_ups: &Mutex<CatchUps>,
+    needed_log: &Mutex<NeededLog>,
 ) -> Result<(), wal::Error> {
-    let needed = catch_ups.lock().needed.clone();
+    let needed = needed_log.lock().needed.clone();
     if needed.is_empty() || files_max == 0 {
         return wal::purge(fs, dir, files_max).map(drop);
     }
@@ -40,7 +40,7 @@ pub(crate) fn purge_unneeded(
     let extra = extra.filter(|extra| extra.iter().map(bytes_of).sum::<u64>() <= free_bytes);
     let removed = wal::purge(fs, dir, files_max + extra.map(<[_]>::len).max().unwrap_or(0))?;
     let abandoned = firsts.filter(|(_, first)| *first < removed.len()).map(|(member, _)| member);
-    catch_ups.lock().abandoned.extend(abandoned);
+    needed_log.lock().abandoned.extend(abandoned);
     Ok(())
 }
 
@@ -76,10 +76,11 @@ mod tests {
                 let bytes = if sequence == 2 { 8 << 40 } else { 1000 };
                 std::fs::File::create(name.path(dir.path())).unwrap().set_len(bytes).unwrap();
             }
-            let catch_ups = Mutex::new(CatchUps { needed: needed.to_vec(), abandoned: Vec::new() });
+            let needed_log =
+                Mutex::new(NeededLog { needed: needed.to_vec(), abandoned: Vec::new() });
             let fs = &retcd_storage::fs::RealFs;
-            purge_unneeded(fs, dir.path(), files_max, is_short, &catch_ups).unwrap();
-            (wal::list_segments(fs, dir.path()).unwrap().len(), catch_ups.into_inner().abandoned)
+            purge_unneeded(fs, dir.path(), files_max, is_short, &needed_log).unwrap();
+            (wal::list_segments(fs, dir.path()).unwrap().len(), needed_log.into_inner().abandoned)
         };
         assert_eq!(purge(2, false, &[]), (2, vec![]));
         assert_eq!(purge(2, false, &[(1, 950), (2, 98)]), (2, vec![]));

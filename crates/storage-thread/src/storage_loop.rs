@@ -585,7 +585,7 @@ impl StorageLoop {
                     &dir,
                     limit(files_max),
                     is_short,
-                    &self.requests.catch_ups,
+                    &self.requests.needed_log,
                 )
                 .map_err(|error| error.to_string())
             });
