@@ -24,22 +24,23 @@ impl ProgressLog {
     /// Counts finished work. Reads the clock, so call it once per slice.
     pub fn add(&mut self, amount: u64) {
         if let Some((percent, remaining)) = self.add_at(amount, Instant::now()) {
-            let remaining = format!("{}s", remaining.as_secs());
+            let remaining = remaining.map_or("unknown".into(), |it| format!("{}s", it.as_secs()));
             tracing::info!(percent, remaining, "{}", self.task);
         }
     }
 
     /// Returns the percentage and the remaining time, if a line is due. The total may be an
-    /// estimate, so unfinished work never shows 100 %.
-    fn add_at(&mut self, amount: u64, now: Instant) -> Option<(u64, Duration)> {
+    /// estimate, so unfinished work never shows 100 %, and work beyond it has no remaining time.
+    fn add_at(&mut self, amount: u64, now: Instant) -> Option<(u64, Option<Duration>)> {
         self.done += amount;
         if now < self.logged + INTERVAL || self.done == 0 {
             return None;
         }
         self.logged = now;
-        let left = u128::from(self.total.saturating_sub(self.done));
-        let millis = (now - self.began).as_millis() * left / u128::from(self.done);
-        let remaining = Duration::from_millis(millis.try_into().unwrap_or(u64::MAX));
+        let remaining = self.total.checked_sub(self.done).map(|left| {
+            let millis = (now - self.began).as_millis() * u128::from(left) / u128::from(self.done);
+            Duration::from_millis(millis.try_into().unwrap_or(u64::MAX))
+        });
         Some(((100 * self.done / self.total.max(1)).min(99), remaining))
     }
 }
@@ -53,8 +54,8 @@ mod tests {
         let mut log = ProgressLog::new("copying", 1000);
         let (began, secs) = (log.began, Duration::from_secs);
         assert_eq!(log.add_at(100, began + secs(9)), None);
-        assert_eq!(log.add_at(100, began + secs(10)), Some((20, secs(40))));
+        assert_eq!(log.add_at(100, began + secs(10)), Some((20, Some(secs(40)))));
         assert_eq!(log.add_at(100, began + secs(19)), None);
-        assert_eq!(log.add_at(900, began + secs(20)), Some((99, secs(0))));
+        assert_eq!(log.add_at(900, began + secs(20)), Some((99, None)));
     }
 }
