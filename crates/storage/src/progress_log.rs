@@ -24,7 +24,8 @@ impl ProgressLog {
     /// Counts finished work. Reads the clock, so call it once per slice.
     pub fn add(&mut self, amount: u64) {
         if let Some((percent, remaining)) = self.add_at(amount, Instant::now()) {
-            let remaining = remaining.map_or("unknown".into(), |it| format!("{}s", it.as_secs()));
+            let remaining =
+                remaining.map_or_else(|| "unknown".into(), |it| format!("{}s", it.as_secs()));
             tracing::info!(percent, remaining, "{}", self.task);
         }
     }
