@@ -2,46 +2,36 @@
 # Builds what a release consists of into target/packages, which it empties first. For each processor: static programs for Linux in an
 # archive, their debug information apart, a Debian package, an RPM, a container image, and SBOMs. For all: one multi-architecture image,
 # the chart pinned to it, and SHA256SUMS. push.sh pushes that image and the chart.
-# usage: [PROFILE=dist] [PGO=directory] [SIGN=command] packaging/release.sh [amd64|arm64 ...]
+# usage: [PROFILE=dist] [SIGN=command] packaging/release.sh [amd64|arm64 ...]
 #
 # SIGN is called with the path of SHA256SUMS, as `SIGN='gpg --detach-sign --armor'`.
-# PGO has profiles from train.sh, for one architecture or both. The release includes those it used.
-# The same commit, tools and profiles give the same files. Needs rustup, Go, and Python 3.11 with
-# pip; the rest is fetched from their registries into the cache.
+# The same commit and the same tools give the same files. Needs rustup, Go, and Python 3.11 with pip; the rest is fetched from their
+# registries into the cache.
 set -euo pipefail
-PGO=${PGO:+$(realpath "$PGO")}
 cd "$(dirname "$0")/.."
-# shellcheck source=packaging/build.sh
-. packaging/build.sh
 export PROFILE=${PROFILE:-dist} LC_ALL=C TZ=UTC PYTHONDONTWRITEBYTECODE=1
 umask 022
 [ $# -gt 0 ] || set -- amd64 arm64
+declare -A triples=([amd64]=x86_64-unknown-linux-musl [arm64]=aarch64-unknown-linux-musl)
 for ARCH; do
   [[ $ARCH && ${triples[$ARCH]:-} ]] || { echo "unknown processor: $ARCH; amd64 and arm64 are built" >&2 && exit 2; }
 done
 # The image's digest must not depend on the order of the arguments.
 mapfile -t architectures < <(printf '%s\n' "$@" | sort -u)
 
+VERSION=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || stat -c %Y Cargo.toml)}
 export VERSION SOURCE_DATE_EPOCH
 for field in version appVersion; do
   grep -qxF "$field: $VERSION" packaging/helm/retcd/Chart.yaml || { echo "set $field in the chart's Chart.yaml to $VERSION" >&2 && exit 1; }
 done
+target=${CARGO_TARGET_DIR:-$PWD/target}
 packages=$target/packages
-rm -rf "$target/package"
-mkdir -p "$target/package"
-# The profiles are copied first, because PGO may be the directory of the previous release.
-if [ "$PGO" ]; then
-  for ARCH in "${architectures[@]}"; do
-    [ ! -f "$PGO/$(profile_name "$ARCH")" ] || cp "$PGO/$(profile_name "$ARCH")" "$target/package"
-  done
-  compgen -G "$target/package/*.profdata" >/dev/null ||
-    { echo "$PGO has no $(profile_name "$1"): run packaging/train.sh" >&2 && exit 1; }
-fi
-rm -rf "$packages"
+rm -rf "$packages" "$target/package"
 mkdir -p "$packages"
-[ -z "$PGO" ] || cp "$target"/package/*.profdata "$packages"
 
+# shellcheck source=packaging/tools.sh
+. packaging/tools.sh
 tools=$(release_tools)
 export PATH=$tools/bin:$PATH
 CERTIFICATES=$("$tools/bin/python" -m certifi)
@@ -66,13 +56,12 @@ for ARCH in "${architectures[@]}"; do
   notices=$target/package/notices-$ARCH
   "$tools/bin/python" packaging/notices/write.py programs "$triple" "$notices"
 
-  profile=$packages/$(profile_name "$ARCH") flags=
-  if [ -f "$profile" ]; then
-    flags="-Cprofile-use=$profile $PGO_FLAGS"
-  else
-    echo "$ARCH is built without profile-guided optimization" >&2
-  fi
-  compile "$ARCH" "$PROFILE" "$flags" etcd etcdctl etcdutl
+  rustup target add "$triple" >/dev/null 2>&1
+  # Paths of this machine and the time of the build do not belong into the programs.
+  homes="${CARGO_HOME:-$HOME/.cargo}=/cargo"
+  c_flags="-ffile-prefix-map=$homes -ffile-prefix-map=$target=/target -Wno-builtin-macro-redefined -D__DATE__=\"\" -D__TIME__=\"\""
+  RUSTFLAGS="--remap-path-prefix=$homes --remap-path-prefix=$PWD=/retcd" CFLAGS=$c_flags \
+    cargo zigbuild --locked --profile "$PROFILE" --target "$triple" --bin etcd --bin etcdctl --bin etcdutl
 
   name=retcd-$VERSION-linux-$ARCH
   tree=$target/package/$name debug=$target/package/$name-debug
