@@ -31,7 +31,7 @@ impl ProgressLog {
     }
 
     /// Returns the percentage and the remaining time, if a line is due. The total may be an
-    /// estimate, so unfinished work never shows 100 %, and work beyond it has no remaining time.
+    /// estimate, so unfinished work never shows 100 %. Past the total, the time is unknown.
     fn add_at(&mut self, amount: u64, now: Instant) -> Option<(u64, Option<Duration>)> {
         self.done += amount;
         if now < self.logged + INTERVAL || self.done == 0 {
