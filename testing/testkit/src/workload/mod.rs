@@ -184,11 +184,11 @@ impl Workload {
         self.shared.targets.update(cluster);
     }
 
-    /// All members have lost their disks, and a backup takes their place: what was done within this time before now may
-    /// be lost.
-    pub fn may_have_lost(&self, time: Duration) {
+    /// All members are down, and an older state takes their place: what was done since `lag`
+    /// before their `failure` may be lost, however long the recovery has taken.
+    pub fn may_have_lost(&self, failure: std::time::Instant, lag: Duration) {
         let now = self.shared.now();
-        let time = u64::try_from(time.as_nanos()).expect("a short time");
+        let time = u64::try_from((failure.elapsed() + lag).as_nanos()).expect("a short time");
         let mut losses = self.shared.losses.lock().unwrap_or_else(PoisonError::into_inner);
         losses.push(now.saturating_sub(time)..now);
     }

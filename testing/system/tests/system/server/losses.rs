@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -51,13 +51,15 @@ fn load() -> Load {
     Load { watchers: 0, ..Load::default() }
 }
 
-/// Lets some time pass under load, and kills all members.
-async fn end_all(cluster: &mut Cluster, workload: &Workload, disaster: u64) {
+/// Lets some time pass under load, and kills all members. Returns the time of the first kill.
+async fn end_all(cluster: &mut Cluster, workload: &Workload, disaster: u64) -> Instant {
     workload.wait_for_writes(200).await;
     tokio::time::sleep(Duration::from_millis(2500 + disaster * 7919 % 2500)).await;
+    let killed = Instant::now();
     for slot in cluster.slots() {
         cluster.kill(slot);
     }
+    killed
 }
 
 async fn start_all(cluster: &mut Cluster) {
@@ -84,8 +86,8 @@ async fn a_cluster_without_disks_comes_back_from_its_backup() {
     let mut cluster = Cluster::start(Plan::new(3).with_args(&flags)).await;
     let workload = Workload::start(&cluster, load());
     for disaster in 0..disasters() {
-        end_all(&mut cluster, &workload, disaster).await;
-        workload.may_have_lost(Duration::from_secs(2));
+        let killed = end_all(&mut cluster, &workload, disaster).await;
+        workload.may_have_lost(killed, Duration::from_secs(2));
         for slot in cluster.slots() {
             std::fs::remove_dir_all(cluster.data_dir(slot)).unwrap();
         }
@@ -119,7 +121,7 @@ async fn a_cluster_without_a_majority_comes_back_from_the_disks_that_are_left() 
     let lefts = [Left::Two, Left::TwoHalves, Left::One];
     for disaster in 0..disasters().max(3) {
         let left = lefts[usize::try_from(disaster % 3).unwrap()];
-        end_all(&mut cluster, &workload, disaster).await;
+        let killed = end_all(&mut cluster, &workload, disaster).await;
         let old = TempDir::new().unwrap();
         let mut dirs: Vec<PathBuf> = Vec::new();
         for (position, slot) in cluster.slots().into_iter().enumerate() {
@@ -140,7 +142,7 @@ async fn a_cluster_without_a_majority_comes_back_from_the_disks_that_are_left() 
         assert_eq!(is_whole, matches!(left, Left::Two), "{output}");
         if !is_whole {
             // What only the others had.
-            workload.may_have_lost(Duration::from_secs(1));
+            workload.may_have_lost(killed, Duration::from_secs(1));
         }
         start_all(&mut cluster).await;
     }
