@@ -26,7 +26,10 @@ pub fn resolve(
                 path.push(subcommand);
                 rest.remove(position);
             }
-            None if path.len() == 1 => return Err(unknown_command(root, &rest[..position], &word)),
+            None if path.len() == 1 || path.iter().any(|it| it.section == EXTRA) => {
+                return Err(unknown_command(&path, &rest[..position], &word));
+            }
+            // etcd's groups print their help and succeed.
             None => return Ok((path, rest)),
         }
     }
@@ -60,30 +63,67 @@ fn first_plain(args: &[Vec<u8>], path: &[&'static Command]) -> Option<usize> {
     None
 }
 
-/// The subcommand that `word` names: in full, or by a prefix that no other shares. Commands that etcd does not have
-/// stand back, so every prefix means what it means there.
+/// The subcommand that `word` names: in full, or by a prefix. etcd's commands come first and then
+/// those of the lowest rank, so that a new command never changes what a prefix means.
 fn find(command: &'static Command, word: &str) -> Option<&'static Command> {
-    if let Some(exact) = command.subcommands.iter().find(|subcommand| subcommand.name == word) {
-        return Some(exact);
-    }
-    let matching = |section_is_extra: bool| {
-        let mut named = command.subcommands.iter().filter(move |subcommand| {
-            subcommand.name.starts_with(word) && (subcommand.section == EXTRA) == section_is_extra
-        });
-        (named.next(), named.next())
-    };
-    let (first, second) = match matching(false) {
-        (None, _) => matching(true),
-        of_etcd => of_etcd,
-    };
-    first.filter(|_| second.is_none())
+    let precedence = |it: &Command| (it.name != word, it.section == EXTRA, it.rank);
+    let matching = command.subcommands.iter().filter(|it| it.name.starts_with(word));
+    let first = matching.clone().min_by_key(|it| precedence(it))?;
+    (matching.filter(|it| precedence(it) == precedence(first)).count() == 1).then_some(first)
 }
 
-fn unknown_command(root: &'static Command, before: &[Vec<u8>], word: &str) -> Failure {
-    let shown = stray::shown(before, word);
-    let mut message = format!("unknown command {shown:?} for {:?}", root.name);
-    let names = root.subcommands.iter().map(|command| command.name);
-    let close: Vec<&str> = closest(word, names).collect();
-    message.push_str(&did_you_mean(&close));
-    Failure::new(Exit::Error, message).with_usage(format!("Run '{} --help' for usage.", root.name))
+fn unknown_command(path: &[&'static Command], before: &[Vec<u8>], word: &str) -> Failure {
+    let group = path.iter().map(|command| command.name).collect::<Vec<_>>().join(" ");
+    let names = path[path.len() - 1].subcommands.iter().map(|command| command.name);
+    let close = did_you_mean(&closest(word, names).collect::<Vec<_>>());
+    let message = format!("unknown command {:?} for {group:?}{close}", stray::shown(before, word));
+    Failure::new(Exit::Error, message).with_usage(format!("Run '{group} --help' for usage."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Action;
+
+    const fn group(name: &'static str, section: &'static str) -> Command {
+        Command::new(name, section, Action::Group)
+    }
+
+    const KEYS: Command = Command { subcommands: &[group("rotate", "")], ..group("keys", "") };
+    static ROOT: Command = Command {
+        subcommands: &[
+            group("locks", EXTRA),
+            Command { subcommands: &[KEYS], ..group("lock", "") },
+            Command { rank: 1, ..group("context", EXTRA) },
+            Command { subcommands: &[KEYS], ..group("console", EXTRA) },
+            group("restore", EXTRA),
+            group("recover", EXTRA),
+        ],
+        ..group("tool", "")
+    };
+
+    fn name(line: &str) -> Result<&'static str, Failure> {
+        let args: Vec<Vec<u8>> = line.split(' ').map(Into::into).collect();
+        resolve(&ROOT, &args).map(|(path, _)| path[path.len() - 1].name)
+    }
+
+    #[test]
+    fn a_prefix_names_the_oldest_command_that_it_fits() {
+        for (word, expected) in
+            [("loc", "lock"), ("locks", "locks"), ("con", "console"), ("cont", "context")]
+        {
+            assert_eq!(name(word), Ok(expected));
+        }
+        assert!(name("re").is_err());
+    }
+
+    #[test]
+    fn only_groups_that_etcd_lacks_refuse_unknown_subcommands() {
+        assert_eq!(name("lock keys rotat3"), Ok("keys"));
+        let message = "unknown command \"rotat3\" for \"tool console keys\"\n\n\
+                       Did you mean this?\n\trotate\n";
+        let usage = "Run 'tool console keys --help' for usage.".to_owned();
+        let failure = Failure::new(Exit::Error, message).with_usage(usage);
+        assert_eq!(name("console keys rotat3"), Err(failure));
+    }
 }
