@@ -28,6 +28,8 @@ pub struct Command {
     pub subcommands: &'static [Command],
     /// The possible values of the first argument, for completion.
     pub words: &'static [&'static str],
+    /// Finds further such values, which are known only at run time.
+    pub find_words: fn() -> Vec<String>,
     /// Whether arguments name files.
     pub takes_files: bool,
     /// Whether undeclared flags are arguments, for a command that takes another program's command line.
@@ -62,6 +64,7 @@ impl Command {
             inherited_flags: &[],
             subcommands: &[],
             words: &[],
+            find_words: Vec::new,
             takes_files: false,
             takes_other_flags: false,
             action,

@@ -94,7 +94,8 @@ fn awaiting_value(flags: &[&'static Flag], word: &[u8]) -> Option<&'static Flag>
 fn values(flag: &'static Flag, prefix: &str) -> Answer {
     let values: &[&str] =
         if flag.kind == FlagType::Bool { &["true", "false"] } else { flag.values };
-    let candidates = values.iter().map(|value| (format!("{prefix}{value}"), "")).collect();
+    let values = values.iter().map(|value| (*value).to_owned()).chain((flag.find_values)());
+    let candidates = values.map(|value| (format!("{prefix}{value}"), "")).collect();
     Answer { candidates, otherwise: if FILE_FLAGS.contains(&flag.name) { FILES } else { NOTHING } }
 }
 
@@ -113,7 +114,8 @@ fn arguments(root: &'static Command, path: &[&'static Command], rest: &[Vec<u8>]
     };
     let subcommands = group.subcommands.iter().filter(|command| !command.is_hidden());
     let named = subcommands.map(|command| (command.name.to_owned(), command.short));
-    let words = command.words.iter().map(|word| ((*word).to_owned(), ""));
+    let words = command.words.iter().map(|word| (*word).to_owned()).chain((command.find_words)());
+    let words = words.map(|word| (word, ""));
     let is_first = rest.iter().all(|word| word.starts_with(b"-"));
     let candidates = named.chain(words.filter(|_| is_first)).collect();
     let otherwise = if command.takes_files { FILES } else { NOTHING };

@@ -30,8 +30,18 @@ pub struct Flag {
     pub usage: &'static str,
     /// The possible values, if there are few, for completion. The command that takes the flag checks them.
     pub values: &'static [&'static str],
+    /// Finds further values for completion, which are known only at run time.
+    pub(crate) find_values: fn() -> Vec<String>,
     /// The command does not run without it.
     pub is_required: bool,
+    secret: Option<Secret>,
+}
+
+/// The part of a flag's value that is never shown.
+#[derive(Debug, Clone, Copy)]
+enum Secret {
+    Value,
+    AfterColon,
 }
 
 /// Every command has it without declaring it.
@@ -44,7 +54,17 @@ impl Flag {
         default: &'static str,
         usage: &'static str,
     ) -> Self {
-        Flag { name, short: None, kind, default, usage, values: &[], is_required: false }
+        Flag {
+            name,
+            short: None,
+            kind,
+            default,
+            usage,
+            values: &[],
+            find_values: Vec::new,
+            is_required: false,
+            secret: None,
+        }
     }
 
     pub const fn bool(name: &'static str, usage: &'static str) -> Self {
@@ -95,6 +115,36 @@ impl Flag {
         Flag { values, ..self }
     }
 
+    #[must_use]
+    pub const fn completed_by(self, find_values: fn() -> Vec<String>) -> Self {
+        Flag { find_values, ..self }
+    }
+
+    /// The value is a password, a token, or a command that may contain one.
+    #[must_use]
+    pub const fn secret(self) -> Self {
+        Flag { secret: Some(Secret::Value), ..self }
+    }
+
+    /// The value is `name` or `name:password`.
+    #[must_use]
+    pub const fn secret_after_colon(self) -> Self {
+        Flag { secret: Some(Secret::AfterColon), ..self }
+    }
+
+    pub fn has_secret(&self) -> bool {
+        self.secret.is_some()
+    }
+
+    /// A value of this flag as output may show it.
+    pub fn shown(&self, value: &str) -> String {
+        match (self.secret, value.split_once(':')) {
+            (Some(Secret::Value), _) if !value.is_empty() => stray::HIDDEN.to_owned(),
+            (Some(Secret::AfterColon), Some((name, _))) => format!("{name}:{}", stray::HIDDEN),
+            _ => stray::shown_value(value),
+        }
+    }
+
     /// Checks a value and brings it into the form that [`Flags`] keeps.
     fn check(&self, value: &str) -> Result<String, String> {
         match self.kind {
@@ -121,6 +171,12 @@ struct Entry {
     is_changed: bool,
     /// The value that the present one has replaced, if the flag was given twice.
     earlier: Option<String>,
+}
+
+impl Entry {
+    fn new(flag: &'static Flag) -> Self {
+        Entry { flag, value: flag.default.to_owned(), is_changed: false, earlier: None }
+    }
 }
 
 /// A command line, taken apart.
@@ -177,12 +233,7 @@ pub(crate) fn parse_with<'a>(
 
 impl Flags {
     fn defaults(declared: impl IntoIterator<Item = &'static Flag>) -> Self {
-        let entries = declared.into_iter().chain([&HELP]).map(|flag| Entry {
-            flag,
-            value: flag.default.to_owned(),
-            is_changed: false,
-            earlier: None,
-        });
+        let entries = declared.into_iter().chain([&HELP]).map(Entry::new);
         Flags { entries: entries.collect() }
     }
 
@@ -275,7 +326,7 @@ impl Flags {
     /// The value is not of the flag's kind; in pflag's words.
     pub fn set(&mut self, flag: &'static Flag, value: &str) -> Result<(), String> {
         let checked = flag.check(value).map_err(|error| {
-            let value = stray::shown_value(value);
+            let value = flag.shown(value);
             // The reason repeats the value.
             let error = flag.check(&value).err().unwrap_or(error);
             let short = flag.short.map_or(String::new(), |short| format!("-{short}, "));
@@ -294,6 +345,12 @@ impl Flags {
         }
         entry.is_changed = true;
         Ok(())
+    }
+
+    /// Gives a flag its default, as if it had not been given.
+    pub fn reset(&mut self, name: &str) {
+        let entry = self.entry_mut(name);
+        *entry = Entry::new(entry.flag);
     }
 
     /// Takes one of the last two values of a flag, which the other one keeps: the last one, unless `prefers` wants the one before.
@@ -435,6 +492,16 @@ mod tests {
         assert!(parsed.flags.bool("prefix"));
         assert_eq!(parsed.args, [b"false".to_vec()]);
         assert!(!parse_line("--prefix=F").unwrap().flags.bool("prefix"));
+    }
+
+    #[test]
+    fn secrets_are_not_shown() {
+        let flag = || Flag::text("flag", "", "");
+        assert_eq!(flag().shown("a:b"), "a:b");
+        assert_eq!(flag().shown("--password=b"), "--password=(hidden)");
+        assert_eq!(["a:b", ""].map(|it| flag().secret().shown(it)), ["(hidden)", ""]);
+        let login = flag().secret_after_colon();
+        assert_eq!(["a:b:c", "a"].map(|it| login.shown(it)), ["a:(hidden)", "a"]);
     }
 
     #[test]

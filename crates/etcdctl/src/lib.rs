@@ -6,7 +6,7 @@
 //! ```text
 //!   commands/      one file per command: arguments → request → reply
 //!   print/         one file per output format: reply → bytes
-//!   session.rs     global flags and environment → client, printer, time limit
+//!   session.rs     flags, environment and context → client, printer, time limit
 //!   connector.rs   clients for single endpoints
 //!   diagnosis/     why a cluster does not answer: the cause, the missing members
 //!   survey/        asks all members, for the crate `health`    doctor/        hashes, certificates, the report

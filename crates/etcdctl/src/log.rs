@@ -2,11 +2,9 @@
 
 use std::time::SystemTime;
 
-use retcd_go_format::{json, local_time::LocalTime, stray};
+use retcd_go_format::{json, local_time::LocalTime};
 
 pub(crate) fn unknown_environment(variable: &str) {
-    // It may be a mistyped `ETCDCTL_PASSWORD`.
-    let variable = &*stray::shown(&[""; 0], variable);
     line("warn", "unrecognized environment variable", &[("environment-variable", variable)]);
 }
 

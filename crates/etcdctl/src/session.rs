@@ -1,62 +1,40 @@
-//! The global flags, from the command line and the environment, and the client that they describe.
+//! The session of a command: the client that the global flags describe.
+//!
+//! ```text
+//!   flags.rs         the global flags and their variables
+//!   settings.rs      their values: command line, then environment, then context
+//!   context.rs       the flags that a context stores, as JSON
+//!   context_files.rs the directory of contexts
+//!   credentials.rs   the password: from a flag, a command or a prompt
+//! ```
+
+mod context;
+pub(crate) mod context_files;
+mod credentials;
+mod flags;
+mod settings;
 
 use std::cell::Cell;
 use std::pin::Pin;
 use std::time::Duration;
 
 use retcd_client::{Client, Config, Error};
-use retcd_health::Shell;
 use tokio::runtime::Runtime;
 
+pub(crate) use self::context::Context;
+pub(crate) use self::credentials::Credentials;
+pub(crate) use self::flags::GLOBAL_FLAGS;
+use self::settings::Settings;
+pub(crate) use self::settings::printer_of;
 use crate::connector::{Connector, build};
 use crate::diagnosis::{self, Stage};
 use crate::failure;
-use crate::print::{Format, Printer, Reply};
+use crate::long_call;
+use crate::print::{Printer, Reply};
 use crate::security::Security;
-use crate::{log, long_call, password};
 use retcd_command_line::{Exit, Failure};
-use retcd_command_line::{Flag, Flags, Invocation};
+use retcd_command_line::{Flags, Invocation};
 use retcd_net::discovery::{self, ClientRecord};
-
-const PREFIX: &str = "ETCDCTL_";
-
-/// The flags of every command.
-pub(crate) static GLOBAL_FLAGS: [Flag; 21] = [
-    Flag::list("endpoints", "127.0.0.1:2379", "comma-separated client endpoints of the members"),
-    Flag::bool("debug", "print the global flags before doing anything"),
-    Flag::text("write-out", "simple", "output format (fields, json, protobuf, simple, table)")
-        .short('w')
-        .one_of(&["fields", "json", "protobuf", "simple", "table"]),
-    Flag::bool("hex", "write bytes as hexadecimal escapes"),
-    Flag::duration("dial-timeout", "2s", "timeout for connecting to a member"),
-    Flag::duration(
-        "command-timeout",
-        "5s",
-        "timeout for a short command, excluding the dial timeout",
-    ),
-    Flag::duration(
-        "keepalive-time",
-        "2s",
-        "idle time before a keepalive ping on a connection with open calls",
-    ),
-    Flag::duration("keepalive-timeout", "6s", "timeout for a keepalive ping"),
-    Flag::int("max-request-bytes", "largest request to send (0 means 2 MiB)"),
-    Flag::int("max-recv-bytes", "largest response to accept (0 means 2147483647)"),
-    Flag::on("insecure-transport", "connect without TLS"),
-    Flag::on("insecure-discovery", "accept SRV records of members without TLS"),
-    Flag::bool(
-        "insecure-skip-tls-verify",
-        "do not verify the certificates of members (for tests only)",
-    ),
-    Flag::text("cert", "", "client certificate file (mTLS)"),
-    Flag::text("key", "", "private key file of the client certificate"),
-    Flag::text("cacert", "", "CA file to verify the members' certificates"),
-    Flag::text("user", "", "name[:password] to authenticate with (prompts for a missing password)"),
-    Flag::text("password", "", "password to authenticate with (then --user holds the name only)"),
-    Flag::text("auth-jwt-token", "", "token to authenticate with, instead of a user and password"),
-    Flag::text("discovery-srv", "", "domain whose SRV records name the members").short('d'),
-    Flag::text("discovery-srv-name", "", "suffix of the SRV service name"),
-];
 
 /// The client, printer and settings of a command.
 pub(crate) struct Session {
@@ -66,7 +44,7 @@ pub(crate) struct Session {
     is_timeout_given: bool,
     reports_delay: Cell<bool>,
     pub(crate) printer: Printer,
-    /// The flags of the command line, completed by the environment.
+    /// The flags of the command line, completed by the environment and the context.
     pub(crate) flags: Flags,
 }
 
@@ -76,26 +54,36 @@ impl Session {
     /// # Errors
     /// Flags and environment contradict each other, or have invalid values.
     pub(crate) fn open(invocation: &Invocation) -> Result<Self, Failure> {
-        let mut session = Self::open_without_login(invocation)?;
-        session.log_in().map_err(|error| login_failure(&error))?;
-        Ok(session)
+        Self::open_without_login(invocation)?.logged_in()
+    }
+
+    /// A logged-in session of a context alone. Of the invocation's flags and variables it takes only
+    /// timeouts, size limits and the output format.
+    ///
+    /// Unanswered requests are [explained](diagnosis::explain) by the session that logged in last.
+    pub(crate) fn of_context(invocation: &Invocation, name: &str) -> Result<Self, Failure> {
+        let prompt = format!("Password for context {name}: ");
+        Self::new(Settings::of_context(invocation, name)?, &prompt)?.logged_in()
     }
 
     /// As [`open`](Self::open), for a command that continues if [`log_in`](Self::log_in) fails.
     pub(crate) fn open_without_login(invocation: &Invocation) -> Result<Self, Failure> {
-        let flags = with_environment(invocation)?;
+        Self::new(Settings::read(invocation)?, "Password: ")
+    }
+
+    fn new(settings: Settings, prompt: &str) -> Result<Self, Failure> {
+        let flags = &settings.flags;
         if flags.bool("debug") {
-            print_settings(invocation, &flags);
+            settings.print();
         }
-        let security = Security::read(&flags)?;
-        let printer =
-            Printer { format: Format::from_name(flags.text("write-out"))?, hex: flags.bool("hex") };
+        let security = Security::read(flags)?;
+        let printer = settings::printer(flags)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
-        let mut config = config(&flags);
-        if let Some(found) = discovered(&flags, &runtime)? {
+        let mut config = config(flags);
+        if let Some(found) = discovered(flags, &runtime)? {
             config.endpoints = found;
         }
         let tls = security.tls(&config.endpoints)?;
@@ -103,11 +91,12 @@ impl Session {
             let _entered = runtime.enter();
             build(&config, tls.as_ref()).map_err(|error| Failure::bad_args(error.to_string()))?
         };
-        let credentials = if config.token.is_none() { credentials(&flags)? } else { None };
+        let credentials =
+            if config.token.is_none() { Credentials::of_flags(flags, prompt)? } else { None };
         let command_timeout = flags.duration("command-timeout");
         let has_secret = credentials.is_some() || config.token.is_some();
         let login = credentials.as_ref().map(|it| (it.name.clone(), it.password.clone()));
-        let shell = shell(&invocation.flags, &flags, credentials.as_ref());
+        let shell = settings.shell(credentials.as_ref().map(|it| it.name.as_str()));
         let connector =
             Connector { config, tls, security, client, command_timeout, has_secret, login, shell };
         Ok(Session {
@@ -117,8 +106,13 @@ impl Session {
             is_timeout_given: flags.is_changed("command-timeout"),
             reports_delay: Cell::new(false),
             printer,
-            flags,
+            flags: settings.flags,
         })
+    }
+
+    fn logged_in(mut self) -> Result<Self, Failure> {
+        self.log_in().map_err(|error| login_failure(&error))?;
+        Ok(self)
     }
 
     /// Logs in as `--user`, if that is given. After an error the session stays anonymous.
@@ -127,7 +121,14 @@ impl Session {
         if let Some(credentials) = &self.credentials {
             diagnosis::remember(connector, Stage::Login);
             let timeout = connector.config.dial_timeout;
-            connector.client = log_in(&self.runtime, &connector.client, timeout, credentials)?;
+            let client = log_in(&self.runtime, &connector.client, timeout, credentials);
+            // Beside --password, all of `name:password` has been taken for the name.
+            for (flag, value) in &mut connector.shell.flags {
+                if client.is_err() && *flag == flags::USER.name {
+                    *value = flags::USER.shown(value);
+                }
+            }
+            connector.client = client?;
         }
         diagnosis::remember(connector, Stage::Requests);
         Ok(())
@@ -285,31 +286,6 @@ fn discovered(flags: &Flags, runtime: &Runtime) -> Result<Option<Vec<String>>, F
     Ok(Some(accepted).filter(|endpoints| !endpoints.is_empty()))
 }
 
-/// A user's name and password.
-pub(crate) struct Credentials {
-    pub(crate) name: String,
-    pub(crate) password: String,
-}
-
-impl Credentials {
-    /// `user` is `name` or `name:password`. A missing password is read after `prompt`.
-    pub(crate) fn read(user: &str, password: &str, prompt: &str) -> Result<Option<Self>, Failure> {
-        if user.is_empty() {
-            return Ok(None);
-        }
-        let (name, password) = match user.split_once(':') {
-            _ if !password.is_empty() => (user, password.to_owned()),
-            Some((name, password)) => (name, password.to_owned()),
-            None => (user, password::prompt(prompt)?),
-        };
-        Ok(Some(Credentials { name: name.to_owned(), password }))
-    }
-}
-
-fn credentials(flags: &Flags) -> Result<Option<Credentials>, Failure> {
-    Credentials::read(flags.text("user"), flags.text("password"), "Password: ")
-}
-
 /// The same client as a user, who is logged in now and again whenever the cluster wants that, for instance when a member
 /// has restarted. Without a password, which no server would accept, it stays as it is.
 fn log_in(
@@ -338,64 +314,6 @@ fn log_in(
 
 fn login_failure(error: &Error) -> Failure {
     failure::request_with(Exit::BadConnection, error)
-}
-
-/// Adds the environment to the flags. Giving a flag both ways is an error.
-fn with_environment(invocation: &Invocation) -> Result<Flags, Failure> {
-    let mut flags = invocation.flags.clone();
-    let declared: Vec<&'static Flag> = invocation.inherited_flags().collect();
-    for (name, value) in std::env::vars_os() {
-        let (name, value) = (name.to_string_lossy(), value.to_string_lossy());
-        if !name.starts_with(PREFIX) {
-            continue;
-        }
-        match declared.iter().find(|flag| variable(flag) == name) {
-            Some(flag) if invocation.flags.is_changed(flag.name) => {
-                log::shadowed_environment(&name);
-                return Err(Failure::silent(Exit::Error));
-            }
-            Some(_) if value.is_empty() => {}
-            Some(flag) => {
-                if let Err(error) = flags.set(flag, &value) {
-                    log::bad_environment(&name, &error);
-                }
-            }
-            None if invocation.command().name == "watch" && name.starts_with("ETCDCTL_WATCH_") => {}
-            None => log::unknown_environment(&format!("{name}={value}")),
-        }
-    }
-    Ok(flags)
-}
-
-/// `given` are the flags of the command line, and `all` include the environment.
-fn shell(given: &Flags, all: &Flags, credentials: Option<&Credentials>) -> Shell {
-    const REPEATED: [&str; 6] =
-        ["cacert", "cert", "key", "insecure-transport", "insecure-skip-tls-verify", "dial-timeout"];
-    let repeated = REPEATED.into_iter().filter(|name| given.is_changed(name));
-    let mut flags: Vec<_> = repeated.map(|name| (name, given.text(name).to_owned())).collect();
-    let mut secret_flag = given.is_changed("auth-jwt-token").then_some("auth-jwt-token");
-    if let Some(Credentials { name, .. }) = credentials {
-        flags.extend(given.is_changed("user").then(|| ("user", name.clone())));
-        let source = if all.text("user") == name { "password" } else { "user" };
-        secret_flag =
-            (given.is_changed(source) || all.text(source).is_empty()).then_some("password");
-    }
-    let variables = GLOBAL_FLAGS.iter().filter(|flag| std::env::var_os(variable(flag)).is_some());
-    Shell { flags, variables: variables.map(|flag| flag.name).collect(), secret_flag }
-}
-
-fn variable(flag: &Flag) -> String {
-    format!("{PREFIX}{}", flag.name.to_uppercase().replace('-', "_"))
-}
-
-fn print_settings(invocation: &Invocation, flags: &Flags) {
-    let mut declared: Vec<&Flag> = invocation.inherited_flags().collect();
-    declared.sort_by_key(|flag| flag.name);
-    for flag in declared {
-        let value = flags.text(flag.name);
-        let (open, close) = if flag.name == "endpoints" { ("[", "]") } else { ("", "") };
-        eprintln!("{}={open}{value}{close}", variable(flag));
-    }
 }
 
 fn config(flags: &Flags) -> Config {

@@ -13,7 +13,8 @@ pub(crate) const KEY_FILE: Flag = Flag::text(
     "file with the keys for encryption at rest; the first encrypts a new data directory",
 );
 pub(crate) const KEY_COMMAND: Flag =
-    Flag::text("encryption-key-command", "", "command that prints the keys for encryption at rest");
+    Flag::text("encryption-key-command", "", "command that prints the keys for encryption at rest")
+        .secret();
 
 /// None without these flags.
 pub(crate) fn read(invocation: &Invocation) -> Result<Keys, Failure> {

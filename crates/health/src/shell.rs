@@ -7,6 +7,9 @@ pub struct Shell {
     pub flags: Vec<(&'static str, String)>,
     /// The flags whose variables are set.
     pub variables: Vec<&'static str>,
+    /// The flags whose variables are set, and are removed for every command. They are not among
+    /// `variables`.
+    pub removed: Vec<&'static str>,
     /// The flag of a password or token that is not in a variable. The plan reads it into `$secret`.
     pub secret_flag: Option<&'static str>,
 }
@@ -29,6 +32,10 @@ impl Shell {
             }
         }
         prefix.extend(self.secret_flag.map(|flag| format!("{}=\"$secret\"", variable(flag))));
+        if !self.removed.is_empty() {
+            prefix.push("env".to_owned());
+            prefix.extend(self.removed.iter().map(|flag| format!("-u {}", variable(flag))));
+        }
         [prefix, command, vec![line(words)]].concat().join(" ")
     }
 }

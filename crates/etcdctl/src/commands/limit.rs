@@ -108,6 +108,7 @@ fn send(invocation: &Invocation, allowed: Amounts) -> Result<SetLimitResponse, F
         allowed: Some(allowed),
         ..Limit::default()
     };
+    let has_password = flags.is_changed("password") || flags.is_changed("password-command");
     let missing = || Failure::bad_args("a limit needs either --for-user or --prefix");
     if flags.is_changed(FOR_USER.name) {
         flags.text(FOR_USER.name).clone_into(&mut limit.user);
@@ -116,14 +117,13 @@ fn send(invocation: &Invocation, allowed: Amounts) -> Result<SetLimitResponse, F
         }
     } else if !flags.is_changed(PREFIX.name) {
         // Of two, the first one logs in, unless only the second one has a password.
-        let has_password = flags.is_changed("password");
         let user = flags.take("user", |first, second| {
             !has_password && !first.contains(':') && second.contains(':')
         });
         limit.user = user.filter(|user| !user.is_empty()).ok_or_else(missing)?;
     }
     let session = Session::open(&invocation)?;
-    if invocation.flags.is_changed("password") && session.user().is_none() {
+    if has_password && session.user().is_none() {
         // The only --user was meant as the login.
         return Err(missing());
     }

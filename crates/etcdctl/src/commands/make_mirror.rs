@@ -47,12 +47,14 @@ pub(super) const COMMAND: Command = Command {
             "dest-user",
             "",
             "name[:password] for the destination (prompts for a missing password)",
-        ),
+        )
+        .secret_after_colon(),
         Flag::text(
             "dest-password",
             "",
             "password for the destination (then --dest-user is the name)",
-        ),
+        )
+        .secret(),
     ],
     ..Command::new("make-mirror", "utility", Action::Run(run))
 };

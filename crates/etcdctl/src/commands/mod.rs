@@ -10,6 +10,7 @@ mod check;
 mod compaction;
 mod completion;
 mod console;
+mod context;
 mod defrag;
 mod del;
 mod doctor;
@@ -83,6 +84,7 @@ pub(crate) static ROOT: Command = Command {
         options::COMMAND,
         HELP,
         console::COMMAND,
+        context::COMMAND,
         doctor::COMMAND,
         history::COMMAND,
         limit::COMMAND,

@@ -31,7 +31,7 @@ const ADD: Command = Command {
     short: "Adds a new user",
     flags: &[
         INTERACTIVE,
-        Flag::text("new-user-password", "", "password of the new user"),
+        Flag::text("new-user-password", "", "password of the new user").secret(),
         Flag::bool(
             "no-password",
             "add a user without a password, for certificate authentication only",

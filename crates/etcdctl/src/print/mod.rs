@@ -3,6 +3,7 @@
 //! A format is a function from [`Reply`] to bytes, one file each. When a format does not support a reply, the program
 //! ends with exit code 4, after the request has been carried out, as etcdctl does.
 
+pub(crate) mod aligned;
 pub(crate) mod color;
 pub(crate) mod escape;
 mod fields;
@@ -206,6 +207,11 @@ impl Printer {
         }
     }
 
+    /// Refuses every format but these two. Returns true for JSON.
+    pub(crate) fn simple_or_json(self) -> Result<bool, Failure> {
+        if self.format == Format::Json { Ok(true) } else { self.simple_only().map(|()| false) }
+    }
+
     /// Writes a reply that scripts must not rely on to stderr. People read that, so it is never protobuf.
     pub(crate) fn print_unconfirmed(self, reply: &Reply<'_>) -> Result<(), Failure> {
         let is_binary = self.format == Format::Protobuf;
@@ -260,6 +266,17 @@ impl Printer {
 /// Writes to stdout at once, so that readers of a pipe see each reply when it comes.
 pub(crate) fn write_out(bytes: &[u8]) -> Result<(), Failure> {
     input::print_above(bytes).map_err(|error| retcd_command_line::write_failure(&error))
+}
+
+/// Writes lines to stdout, in color if it takes colors.
+pub(crate) fn write_lines(lines: &[color::Line]) -> Result<(), Failure> {
+    let is_colored = color::is_enabled();
+    write_out(lines.iter().map(|it| it.render(is_colored) + "\n").collect::<String>().as_bytes())
+}
+
+/// Writes JSON to stdout, in one line.
+pub(crate) fn write_json(value: &serde_json::Value) -> Result<(), Failure> {
+    write_out(escape::for_stdout(&format!("{value}\n")).as_bytes())
 }
 
 /// Stdout for output of any length, which is written in batches.

@@ -127,10 +127,11 @@ fn commands_take_each_setting_as_the_examination_did() {
     world.request.shell = Shell {
         flags: vec![("cacert", "my ca".into()), ("user", "root".into())],
         variables: vec!["endpoints", "cert"],
+        removed: vec!["user"],
         secret_flag: Some("password"),
     };
-    let defrag = "\nETCDCTL_ENDPOINTS=m1:2379 ETCDCTL_PASSWORD=\"$secret\" etcdctl \
-                  --command-timeout 30m --cacert 'my ca' --user root defrag\n";
+    let defrag = "\nETCDCTL_ENDPOINTS=m1:2379 ETCDCTL_PASSWORD=\"$secret\" env -u ETCDCTL_USER \
+                  etcdctl --command-timeout 30m --cacert 'my ca' --user root defrag\n";
     assert_order(&world, &["read -rs secret", "snapshot save", "compaction", defrag, "disarm"]);
 }
 
