@@ -12,8 +12,8 @@ const EXIT_CODES: [(&str, &str); 10] = [
     ("3", "invalid standard input"),
     ("4", "unsupported flag value or output format"),
     ("5", "the server canceled a watch, or a snapshot could not be saved"),
-    ("6", "`doctor` found warnings"),
-    ("7", "`doctor` found a critical problem"),
+    ("6", "`doctor` or `status` found warnings"),
+    ("7", "`doctor` or `status` found a critical problem"),
     ("128", "invalid arguments"),
     ("other", "exit code of the command that `lock` has run"),
 ];

@@ -1,8 +1,9 @@
 //! Commands are found, completed and explained.
 
 use retcd_command_line::{
-    Command, Exit, Failure, WIDTH, answer, flag_usages, resolve, synopsis, text,
+    Command, Exit, Failure, FlagType, WIDTH, answer, flag_usages, resolve, synopsis, text,
 };
+use retcd_go_format::stray;
 
 use crate::commands::ROOT;
 use crate::session::GLOBAL_FLAGS;
@@ -24,6 +25,8 @@ fn commands_are_found_by_unique_prefixes() {
     assert!(resolved("e").is_err(), "elect or endpoint");
     assert_eq!(name("t"), "txn", "etcd has no other with this letter");
     assert_eq!((name("to"), name("tr")), ("top".to_owned(), "tree".to_owned()));
+    assert_eq!(["con", "cont", "s", "st"].map(name), ["console", "context", "snapshot", "status"]);
+    assert!(resolved("limit lst").is_err());
     assert_eq!(name("lease xyz"), "lease", "a group takes unknown words as arguments");
 }
 
@@ -135,6 +138,18 @@ fn every_help_is_complete_and_fits_a_terminal() {
         for below in command.subcommands.iter().filter(|command| !command.is_hidden()) {
             assert!(help.contains(&format!("\n  {} ", below.name)), "{name} {}", below.name);
         }
+    }
+}
+
+#[test]
+fn every_flag_for_a_login_is_declared_secret_and_hides_stray_arguments() {
+    let commands = paths(&[&ROOT]).into_iter().map(|path| path[path.len() - 1]);
+    let flags = commands.flat_map(|it| it.flags.iter().chain(it.inherited_flags));
+    for flag in flags.filter(|flag| flag.kind == FlagType::Text && flag.name != "for-user") {
+        let is_login = ["user", "password", "token"].iter().any(|word| flag.name.contains(word));
+        assert_eq!(flag.shown("a:s3cret").contains("s3cret"), !is_login, "--{}", flag.name);
+        let stray = stray::shown(&[format!("--{}=", flag.name)], "s3cret");
+        assert!(!flag.has_secret() || stray == stray::HIDDEN, "--{}", flag.name);
     }
 }
 

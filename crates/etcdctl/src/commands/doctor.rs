@@ -4,11 +4,10 @@ use std::io::IsTerminal;
 
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, window};
 use retcd_go_format::os_error;
-use retcd_health::Severity;
 
 use super::member_id;
 use crate::doctor;
-use crate::print::{Format, color, escape, write_out};
+use crate::print::{write_json, write_lines};
 use crate::session::Session;
 
 pub(super) const COMMAND: Command = Command {
@@ -39,19 +38,13 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("doctor", EXTRA, Action::Run(run))
 };
 
-const EXIT_WARNING: Exit = Exit::Child(6);
-const EXIT_CRITICAL: Exit = Exit::Child(7);
-
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("doctor command does not accept any arguments"));
     }
     let lost = lost_members(invocation.flags.text("lost"))?;
     let mut session = Session::open_without_login(invocation)?;
-    let is_json = session.printer.format == Format::Json;
-    if !is_json {
-        session.printer.simple_only()?;
-    }
+    let is_json = session.printer.simple_or_json()?;
     // A login needs a quorum. Metrics and certificates are readable without one.
     let login_error = session.log_in().err();
     let hash_timeout = session.is_timeout_given().then(|| session.command_timeout());
@@ -67,14 +60,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     facts.login_error = login_error.map(|error| error.message().into_owned());
 
     let report = retcd_health::examine(&facts);
-    let output = if is_json {
-        format!("{}\n", escape::for_stdout(&report.to_json(&facts).to_string()))
+    let printed = if is_json {
+        write_json(&report.to_json(&facts))
     } else {
         let columns = std::io::stdout().is_terminal().then(|| window::size().0);
-        let (lines, is_colored) = (doctor::text(&facts, &report, columns), color::is_enabled());
-        lines.iter().map(|line| line.render(is_colored) + "\n").collect()
+        write_lines(&doctor::text(&facts, &report, columns))
     };
-    let printed = write_out(output.as_bytes());
     let path = invocation.flags.text("bundle");
     if !path.is_empty() {
         doctor::save_bundle(path, &facts, &report).map_err(|error| {
@@ -86,12 +77,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         eprintln!("Bundle saved at {path}");
     }
     printed?;
-    match report.severity() {
-        _ if facts.members.is_empty() => Err(Failure::silent(Exit::BadConnection)),
-        Some(Severity::Critical) => Err(Failure::silent(EXIT_CRITICAL)),
-        Some(Severity::Warning) => Err(Failure::silent(EXIT_WARNING)),
-        None => Ok(()),
-    }
+    doctor::outcome(&facts, &report)
 }
 
 fn lost_members(list: &str) -> Result<Vec<u64>, Failure> {

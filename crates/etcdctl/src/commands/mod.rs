@@ -30,6 +30,7 @@ mod options;
 mod put;
 mod role;
 mod snapshot;
+mod status;
 mod top;
 mod tree;
 pub(crate) mod txn;
@@ -88,6 +89,7 @@ pub(crate) static ROOT: Command = Command {
         doctor::COMMAND,
         history::COMMAND,
         limit::COMMAND,
+        status::COMMAND,
         top::COMMAND,
         tree::COMMAND,
         retcd_command_line::completion::COMPLETE,

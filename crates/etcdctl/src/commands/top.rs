@@ -13,7 +13,7 @@
 //! one after the other, without escape sequences.
 
 mod keys;
-mod members;
+pub(super) mod members;
 mod names;
 mod notes;
 mod screen;
@@ -66,6 +66,8 @@ pub(super) const COMMAND: Command = Command {
 
 /// The shortest interval: a faster one would only load the members.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// A member that does not answer within this time is shown as down, so that it does not delay the frame.
+const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 /// A frame waits no longer for the limits, nor the first one for prefixes.
 const EXTRAS_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -84,7 +86,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let session = Session::open(invocation)?;
     session.printer.simple_only()?;
     session.block_on(async {
-        let mut members = Members::new(session.connector(), flags.bool("cluster"));
+        let timeout = session.command_timeout().min(TIMEOUT_MAX);
+        let mut members = Members::new(session.connector(), flags.bool("cluster"), timeout);
         let keys = (!flags.bool("no-keys"))
             .then(|| Keys::start(&session.connector().client, separator.into_bytes(), depth));
         show(&mut members, session.client(), keys, pause, frames).await

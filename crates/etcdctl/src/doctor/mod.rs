@@ -15,17 +15,32 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use retcd_api::etcdserverpb::AuthStatusRequest;
 use retcd_client::Consistency;
+use retcd_command_line::{Exit, Failure};
 use retcd_health::facts::{Facts, MemberFacts, Missing, Scope};
+use retcd_health::{Report, Severity};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::bundle::save_bundle;
 pub(crate) use self::hashes::add_hashes;
-pub(crate) use self::output::text;
+pub(crate) use self::output::{severity_label, text, verdict_style};
 use crate::connector::Connector;
 use crate::diagnosis::Denial;
 use crate::survey::{Surveyor, endpoint};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const EXIT_WARNING: Exit = Exit::Child(6);
+const EXIT_CRITICAL: Exit = Exit::Child(7);
+
+/// The exit code of an examination whose report has been printed.
+pub(crate) fn outcome(facts: &Facts, report: &Report) -> Result<(), Failure> {
+    match report.severity() {
+        _ if facts.members.is_empty() => Err(Failure::silent(Exit::BadConnection)),
+        Some(Severity::Critical) => Err(Failure::silent(EXIT_CRITICAL)),
+        Some(Severity::Warning) => Err(Failure::silent(EXIT_WARNING)),
+        None => Ok(()),
+    }
+}
 
 /// Collects all facts except the hashes.
 pub(crate) async fn collect(connector: &Connector, lost: &[u64]) -> Facts {

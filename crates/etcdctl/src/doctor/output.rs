@@ -19,11 +19,7 @@ pub(crate) fn text(facts: &Facts, report: &Report, columns: Option<usize>) -> Ve
         page.add(Style::Plain, 0, &format!("Members: {}", members.join(", ")));
         // The piped report of a healthy cluster has the lines of earlier releases.
         if columns.is_some() || !findings.is_empty() {
-            let style = match report.verdict.level {
-                Level::Healthy => Style::Leader,
-                Level::Unknown | Level::Degraded => Style::Warning,
-                Level::Critical => Style::Critical,
-            };
+            let style = verdict_style(report.verdict.level);
             page.add(style, 0, &format!("Verdict: {}.", report.verdict.summary));
         }
         page.lines.push(Line::default());
@@ -46,6 +42,21 @@ pub(crate) fn text(facts: &Facts, report: &Report, columns: Option<usize>) -> Ve
     page.lines
 }
 
+pub(crate) fn verdict_style(level: Level) -> Style {
+    match level {
+        Level::Healthy => Style::Leader,
+        Level::Unknown | Level::Degraded => Style::Warning,
+        Level::Critical => Style::Critical,
+    }
+}
+
+pub(crate) fn severity_label(severity: Severity) -> (Style, &'static str) {
+    match severity {
+        Severity::Warning => (Style::Warning, "WARNING"),
+        Severity::Critical => (Style::Critical, "CRITICAL"),
+    }
+}
+
 struct Page {
     lines: Vec<Line>,
     columns: usize,
@@ -59,10 +70,7 @@ impl Page {
     }
 
     fn finding(&mut self, finding: &Finding) {
-        let (style, severity) = match finding.severity {
-            Severity::Warning => (Style::Warning, "WARNING"),
-            Severity::Critical => (Style::Critical, "CRITICAL"),
-        };
+        let (style, severity) = severity_label(finding.severity);
         self.add(style, 0, &format!("{severity} {}: {}", finding.id, finding.message));
         finding.detail.iter().for_each(|detail| self.add(Style::Plain, 2, detail));
         let fix = match finding.steps.iter().min().zip(finding.steps.iter().max()) {

@@ -18,7 +18,7 @@ use crate::connector::Connector;
 /// A healthy member gets this long, however short the timeouts of the command are.
 const TIME_LIMIT_MIN: Duration = Duration::from_secs(1);
 /// The pause before a possibly transient problem is checked again. It spans several heartbeats.
-const RECHECK_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps its connections and the members' URLs between surveys.
 pub(crate) struct Surveyor {
@@ -50,6 +50,12 @@ pub(crate) async fn quick(connector: &Connector) -> Survey {
     Surveyor::new(connector, Scope::Service, time_limit(connector)).take().await
 }
 
+/// Whether a survey has a problem that may pass, or a member whose traffic must be measured.
+pub(crate) fn needs_recheck(facts: &Facts) -> bool {
+    facts.members.iter().any(|it| it.liveness == Liveness::Unknown)
+        || examine(facts).may_be_transient()
+}
+
 impl Surveyor {
     pub(crate) fn new(connector: &Connector, scope: Scope, timeout: Duration) -> Self {
         let (endpoints, shell) = (connector.config.endpoints.clone(), connector.shell.clone());
@@ -75,12 +81,10 @@ impl Surveyor {
         surveyor
     }
 
-    /// Takes a second survey if the first has a problem that may pass, or a member whose traffic
-    /// must be measured.
+    /// Takes a second survey if the first [needs one](needs_recheck).
     pub(crate) async fn take_settled(&mut self) -> Facts {
         let facts = self.take().await.facts;
-        let has_unknown = facts.members.iter().any(|it| it.liveness == Liveness::Unknown);
-        if !has_unknown && !examine(&facts).may_be_transient() {
+        if !needs_recheck(&facts) {
             return facts;
         }
         tokio::time::sleep(RECHECK_PAUSE).await;

@@ -17,9 +17,6 @@ use crate::overview::{self, Scraped};
 use crate::survey::endpoint::Reply;
 use crate::survey::{Survey, Surveyor};
 
-/// A member that does not answer within this time is shown as down, so that it does not delay the frame.
-const TIMEOUT_MAX: Duration = Duration::from_secs(2);
-
 const SUMMARY: [&str; 7] = [
     "keys",
     "writes",
@@ -31,12 +28,12 @@ const SUMMARY: [&str; 7] = [
 ];
 
 /// The endpoints and their last state.
-pub(super) struct Members {
+pub(crate) struct Members {
     connector: Connector,
     /// Whether members are shown that are not among the given endpoints.
     pub(super) shows_all: bool,
     surveyor: Surveyor,
-    pub(super) facts: Facts,
+    pub(crate) facts: Facts,
     /// The given endpoints that answered the last poll.
     answering: Vec<String>,
     /// The endpoints of the client for prefixes and limits.
@@ -46,7 +43,7 @@ pub(super) struct Members {
     /// Names by id.
     pub(super) names: BTreeMap<u64, String>,
     /// In the order of the endpoints.
-    pub(super) states: Vec<State>,
+    pub(crate) states: Vec<State>,
     /// The histories of members that report no overview, by endpoint.
     scraped: BTreeMap<String, Scraped>,
     /// The cluster's [`SUMMARY`], as the console shows it.
@@ -54,14 +51,14 @@ pub(super) struct Members {
 }
 
 /// The state of one endpoint, or of a member without one.
-pub(super) struct State {
-    pub(super) endpoint: String,
+pub(crate) struct State {
+    pub(crate) endpoint: String,
     /// The member that answers there, or should.
-    pub(super) id: Option<u64>,
-    pub(super) status: Result<StatusResponse, Error>,
+    pub(crate) id: Option<u64>,
+    pub(crate) status: Result<StatusResponse, Error>,
     pub(super) counters: Option<Counters>,
     /// Its release and its part of the summary.
-    pub(super) overview: MemberOverview,
+    pub(crate) overview: MemberOverview,
     /// The metrics of a member that reports no overview, until they are recorded.
     unrecorded: Option<Metrics>,
     /// Why there are no counters.
@@ -99,9 +96,8 @@ pub(super) struct Rates {
 }
 
 impl Members {
-    pub(super) fn new(connector: &Connector, shows_all: bool) -> Self {
-        let mut surveyor =
-            Surveyor::continuous(connector, connector.command_timeout.min(TIMEOUT_MAX));
+    pub(crate) fn new(connector: &Connector, shows_all: bool, timeout: Duration) -> Self {
+        let mut surveyor = Surveyor::continuous(connector, timeout);
         (surveyor.follows_list, surveyor.questions.metrics) = (shows_all, true);
         Members {
             connector: connector.clone(),
@@ -118,7 +114,7 @@ impl Members {
         }
     }
 
-    pub(super) async fn poll(&mut self) {
+    pub(crate) async fn poll(&mut self) {
         let began = Instant::now();
         let Survey { replies, facts } = self.surveyor.take().await;
         if let Some(list) = &facts.list {
@@ -232,6 +228,17 @@ impl Members {
         let errors =
             self.states.iter().map(|state| state.status.as_ref().err().filter(is_permanent));
         errors.collect::<Option<Vec<_>>>()?.pop()
+    }
+
+    /// How many entries the member with this status has yet to apply.
+    pub(crate) fn behind(&self, status: &StatusResponse) -> u64 {
+        let cluster = |it: &StatusResponse| it.header.map(|header| header.cluster_id);
+        let all = self.states.iter().filter_map(|state| state.status.as_ref().ok());
+        // The leader counts, because a relayed status may be seconds younger than the others.
+        let newest = all
+            .filter(|it| cluster(it) == cluster(status))
+            .max_by_key(|it| (it.raft_term, is_leader(it), it.raft_index));
+        newest.map_or(0, |it| it.raft_index).saturating_sub(status.raft_applied_index)
     }
 
     /// The status of the leader, or of any member when the leader is not among the endpoints.

@@ -243,16 +243,12 @@ fn row(members: &Members, state: &State, shows_release: bool) -> [Line; HEADER.l
         } else {
             "follower"
         };
-        let newest = members.states.iter().filter_map(|state| state.status.as_ref().ok());
-        // The leader counts, because a relayed status may be seconds younger than the others.
-        let newest = newest.max_by_key(|it| (it.raft_term, is_leader(it), it.raft_index));
-        let newest = newest.map_or(0, |status| status.raft_index);
         role.clone_into(&mut row[1]);
         row[2].clone_from(&status.version);
         row[3] = size(status.db_size);
         row[4] = size(status.db_size_in_use);
         row[5] = status.raft_applied_index.to_string();
-        row[6] = newest.saturating_sub(status.raft_applied_index).to_string();
+        row[6] = members.behind(status).to_string();
     }
     if shows_release && !state.overview.release.is_empty() {
         row[2].clone_from(&state.overview.release);

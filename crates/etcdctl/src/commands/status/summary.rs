@@ -1,0 +1,115 @@
+//! What `status` knows about a cluster. `None` means unknown.
+
+use retcd_health::condition::Code;
+use retcd_health::facts::{Facts, Kind, Liveness, MemberFacts};
+use retcd_health::{Report, Severity, Verdict};
+use serde::Serialize;
+
+use crate::commands::top::members::Members;
+
+#[derive(Serialize)]
+pub(super) struct Summary<'a> {
+    pub(super) context: Option<&'a str>,
+    pub(super) cluster_id: Option<String>,
+    pub(super) verdict: &'a Verdict,
+    pub(super) members: Vec<Member<'a>>,
+    /// Known only with a quorum: other members may have newer revisions.
+    pub(super) revision: Option<i64>,
+    pub(super) alarms: Option<Vec<&'static str>>,
+    /// `None` unless a member reports a continuous backup.
+    pub(super) backup: Option<Backup>,
+    /// The most severe first.
+    pub(super) findings: Vec<Finding<'a>>,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Member<'a> {
+    pub(super) id: String,
+    pub(super) name: &'a str,
+    /// Without a status: `up`, `down` or `unknown`.
+    pub(super) role: &'static str,
+    pub(super) release: Option<&'a str>,
+    pub(super) db_size: Option<i64>,
+    pub(super) db_size_quota: Option<i64>,
+    /// Log entries that it has yet to apply.
+    pub(super) behind: Option<u64>,
+    pub(super) endpoint: Option<&'a str>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Backup {
+    /// As its writer reports it.
+    pub(super) lag_seconds: Option<f64>,
+    pub(super) is_failing: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct Finding<'a> {
+    pub(super) id: &'static str,
+    pub(super) severity: Severity,
+    pub(super) message: &'a str,
+}
+
+impl<'a> Summary<'a> {
+    pub(super) fn of(members: &'a Members, report: &'a Report, context: &'a str) -> Self {
+        let facts = &members.facts;
+        let serving = facts.members.iter().filter(|it| it.serves_reads());
+        let findings = report.findings().into_iter();
+        Summary {
+            context: Some(context).filter(|name| !name.is_empty()),
+            cluster_id: facts.cluster_id.map(|id| format!("{id:x}")),
+            verdict: &report.verdict,
+            members: facts.members.iter().map(|it| member(members, it)).collect(),
+            revision: serving.map(|it| it.current_revision).max().filter(|it| *it > 0),
+            alarms: alarms(facts, report),
+            backup: backup(members),
+            findings: findings
+                .map(|it| Finding { id: it.id, severity: it.severity, message: &it.message })
+                .collect(),
+        }
+    }
+}
+
+fn member<'a>(members: &'a Members, facts: &'a MemberFacts) -> Member<'a> {
+    let state = members.states.iter().find(|state| state.id == Some(facts.id()));
+    let status = facts.status();
+    let role = match (status, facts.liveness) {
+        (Some(status), _) if status.leader == facts.id() => "leader",
+        (Some(_), _) if facts.kind == Kind::Voter => "follower",
+        (Some(_), _) => facts.kind.name(),
+        (None, Liveness::Up) => "up",
+        (None, Liveness::Down) => "down",
+        (None, Liveness::Unknown) => "unknown",
+    };
+    // Without a leader, the end of the cluster's log is unknown.
+    let compared = state.and_then(|state| state.status.as_ref().ok());
+    let compared = compared.filter(|_| status.is_some() && members.facts.has_quorum());
+    let mut endpoints = facts.member.client_ur_ls.iter().chain([&facts.seen.endpoint]);
+    Member {
+        id: format!("{:x}", facts.id()),
+        name: &facts.name,
+        role,
+        release: state.map(|it| it.overview.release.as_str()).filter(|it| !it.is_empty()),
+        db_size: status.map(|it| it.db_size),
+        db_size_quota: status.map(|it| it.db_size_quota).filter(|quota| *quota > 0),
+        behind: compared.map(|status| members.behind(status)),
+        endpoint: endpoints.find(|it| !it.is_empty()).map(String::as_str),
+    }
+}
+
+fn alarms(facts: &Facts, report: &Report) -> Option<Vec<&'static str>> {
+    let types = [(Code::AlarmCorrupt, "CORRUPT"), (Code::AlarmNospace, "NOSPACE")].into_iter();
+    let active = types.filter(|(code, _)| !facts.alarms(*code).is_empty()).map(|(_, name)| name);
+    let is_skipped = report.checks.iter().any(|it| it.name == "alarms" && it.result() == "skipped");
+    (!is_skipped).then(|| active.collect())
+}
+
+fn backup(members: &Members) -> Option<Backup> {
+    let foreign = &members.facts.foreign_endpoints;
+    let own = members.states.iter().filter(|it| foreign.iter().all(|(url, _)| *url != it.endpoint));
+    let states: Vec<_> = own.filter_map(|it| it.overview.backup.as_ref()).collect();
+    (!states.is_empty()).then(|| Backup {
+        lag_seconds: states.iter().find(|it| it.is_writing).map(|it| it.lag_seconds),
+        is_failing: states.iter().any(|it| !it.problem.is_empty()),
+    })
+}
