@@ -57,8 +57,8 @@ impl Session {
         Self::open_without_login(invocation)?.logged_in()
     }
 
-    /// A logged-in session of a context alone. Of the invocation's flags and variables it takes only
-    /// timeouts, size limits and the output format.
+    /// A logged-in session of a context alone. Of the invocation's flags and variables it takes
+    /// only timeouts, size limits and the output format.
     ///
     /// Unanswered requests are [explained](diagnosis::explain) by the session that logged in last.
     pub(crate) fn of_context(invocation: &Invocation, name: &str) -> Result<Self, Failure> {

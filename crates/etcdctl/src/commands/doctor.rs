@@ -77,7 +77,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         eprintln!("Bundle saved at {path}");
     }
     printed?;
-    doctor::outcome(&facts, &report)
+    doctor::outcome(&facts, report.severity())
 }
 
 fn lost_members(list: &str) -> Result<Vec<u64>, Failure> {

@@ -1,7 +1,7 @@
 //! `status`: the verdict and the members of a cluster, on one screen.
 //!
-//! It takes one sample of what `top` shows. `summary.rs` keeps what that sample proves, which is the
-//! JSON output, and `text.rs` lays it out.
+//! It takes one sample of what `top` shows. `summary.rs` keeps what that sample proves, which is
+//! the JSON output, and `text.rs` lays it out.
 
 mod summary;
 mod text;
@@ -17,7 +17,7 @@ use crate::{doctor, survey};
 pub(super) const COMMAND: Command = Command {
     short: "Shows the cluster's verdict and members on one screen",
     long: "Shows the cluster's verdict and members on one screen.\n\n\
-           One endpoint and any user are enough. Each member has its role, release, database size and share of the quota, and \
+           One endpoint is enough, and so is any user, unless older etcd members require root. Each member has its role, release, database size and share of the quota, and \
            the log entries that it has yet to apply. Revision, alarms, backup and problems follow. Unlike doctor, it does not \
            check hashes, space, compaction, clocks, certificates and versions. The output formats are simple and json.\n\n\
            The exit code is 0 without problems, 6 with warnings or an unknown verdict, 7 with a critical problem, and 2 if no \
@@ -56,5 +56,5 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     } else {
         write_lines(&text::lines(&summary, window::size().0))?;
     }
-    doctor::outcome(&members.facts, &report)
+    doctor::outcome(&members.facts, summary.findings.first().map(|it| it.severity))
 }

@@ -66,7 +66,8 @@ pub(super) const COMMAND: Command = Command {
 
 /// The shortest interval: a faster one would only load the members.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// A member that does not answer within this time is shown as down, so that it does not delay the frame.
+/// A member that does not answer within this time is shown as down, so that it does not delay the
+/// frame.
 const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 /// A frame waits no longer for the limits, nor the first one for prefixes.
 const EXTRAS_TIMEOUT: Duration = Duration::from_millis(500);

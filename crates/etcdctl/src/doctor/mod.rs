@@ -16,8 +16,8 @@ use futures_util::future::join_all;
 use retcd_api::etcdserverpb::AuthStatusRequest;
 use retcd_client::Consistency;
 use retcd_command_line::{Exit, Failure};
+use retcd_health::Severity;
 use retcd_health::facts::{Facts, MemberFacts, Missing, Scope};
-use retcd_health::{Report, Severity};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::bundle::save_bundle;
@@ -33,8 +33,8 @@ const EXIT_WARNING: Exit = Exit::Child(6);
 const EXIT_CRITICAL: Exit = Exit::Child(7);
 
 /// The exit code of an examination whose report has been printed.
-pub(crate) fn outcome(facts: &Facts, report: &Report) -> Result<(), Failure> {
-    match report.severity() {
+pub(crate) fn outcome(facts: &Facts, severity: Option<Severity>) -> Result<(), Failure> {
+    match severity {
         _ if facts.members.is_empty() => Err(Failure::silent(Exit::BadConnection)),
         Some(Severity::Critical) => Err(Failure::silent(EXIT_CRITICAL)),
         Some(Severity::Warning) => Err(Failure::silent(EXIT_WARNING)),

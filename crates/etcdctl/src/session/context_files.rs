@@ -1,4 +1,4 @@
-//! The files of contexts: `NAME.json` in `~/.config/etcdctl/contexts`, readable by their owner only.
+//! The files of contexts: `NAME.json` in `~/.config/etcdctl/contexts`, private to their owner.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};

@@ -50,8 +50,8 @@ impl Credentials {
     }
 }
 
-/// Returns the first line of the output. Without a shell, as in minimal images, the command is split
-/// into words and run directly.
+/// Returns the first line of the output. Without a shell, as in minimal images, the command is
+/// split into words and run directly.
 fn run_password_command(line: &str) -> Result<String, String> {
     let words = if Path::new(SHELL).exists() {
         [SHELL, "-c", line].map(str::to_owned).to_vec()

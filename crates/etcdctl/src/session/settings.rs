@@ -39,7 +39,7 @@ impl Settings {
         Ok(Settings { flags, given, unused_variables: &[Purpose::Connection] })
     }
 
-    /// The invocation's connection flags and credentials, which are for another cluster, are left out.
+    /// Leaves out the invocation's connection flags and credentials, which are for another cluster.
     pub(super) fn of_context(invocation: &Invocation, name: &str) -> Result<Self, Failure> {
         let unused_variables = &[Purpose::Connection, Purpose::Credential];
         let mut given = invocation.flags.clone();

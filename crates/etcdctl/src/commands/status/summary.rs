@@ -54,7 +54,6 @@ impl<'a> Summary<'a> {
     pub(super) fn of(members: &'a Members, report: &'a Report, context: &'a str) -> Self {
         let facts = &members.facts;
         let serving = facts.members.iter().filter(|it| it.serves_reads());
-        let findings = report.findings().into_iter();
         Summary {
             context: Some(context).filter(|name| !name.is_empty()),
             cluster_id: facts.cluster_id.map(|id| format!("{id:x}")),
@@ -63,9 +62,7 @@ impl<'a> Summary<'a> {
             revision: serving.map(|it| it.current_revision).max().filter(|it| *it > 0),
             alarms: alarms(facts, report),
             backup: backup(members),
-            findings: findings
-                .map(|it| Finding { id: it.id, severity: it.severity, message: &it.message })
-                .collect(),
+            findings: findings(report),
         }
     }
 }
@@ -97,6 +94,22 @@ fn member<'a>(members: &'a Members, facts: &'a MemberFacts) -> Member<'a> {
     }
 }
 
+/// The verdict also counts what only the checks of `doctor` report, such as an expired certificate.
+/// It must not be left without a cause and an exit code.
+fn findings(report: &Report) -> Vec<Finding<'_>> {
+    let found = report.findings();
+    if !found.is_empty() {
+        let all = found.into_iter();
+        return all
+            .map(|it| Finding { id: it.id, severity: it.severity, message: &it.message })
+            .collect();
+    }
+    let problems = report.verdict.problems.iter().map(|it| (Severity::Critical, it));
+    let warnings = report.verdict.warnings.iter().map(|it| (Severity::Warning, it));
+    let all = problems.chain(warnings);
+    all.map(|(severity, message)| Finding { id: "verdict", severity, message }).collect()
+}
+
 fn alarms(facts: &Facts, report: &Report) -> Option<Vec<&'static str>> {
     let types = [(Code::AlarmCorrupt, "CORRUPT"), (Code::AlarmNospace, "NOSPACE")].into_iter();
     let active = types.filter(|(code, _)| !facts.alarms(*code).is_empty()).map(|(_, name)| name);
@@ -112,4 +125,18 @@ fn backup(members: &Members) -> Option<Backup> {
         lag_seconds: states.iter().find(|it| it.is_writing).map(|it| it.lag_seconds),
         is_failing: states.iter().any(|it| !it.problem.is_empty()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_of_the_verdict_alone_is_a_finding() {
+        let mut report = retcd_health::examine(&Facts::default());
+        report.checks.clear();
+        report.verdict.problems.push("m1: a certificate has expired".to_owned());
+        let found: Vec<_> = findings(&report).iter().map(|it| (it.severity, it.message)).collect();
+        assert_eq!(found, [(Severity::Critical, "m1: a certificate has expired")]);
+    }
 }
