@@ -3,6 +3,7 @@
 mod causes;
 mod completion;
 mod console;
+mod contexts;
 mod declared;
 mod discovery;
 mod doctor;
@@ -16,5 +17,6 @@ mod majority;
 mod new_member;
 mod printed;
 mod restored_values;
+mod status;
 mod tls;
 mod top;
