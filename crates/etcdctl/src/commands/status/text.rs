@@ -18,7 +18,8 @@ pub(super) fn lines(summary: &Summary<'_>, columns: usize) -> Vec<Line> {
         let lines = wrap(&Line::plain(text).render(false), 0, columns);
         lines.into_iter().map(move |line| Line::new(style, &line))
     };
-    let mut lines = Vec::from_iter(sentence(verdict_style(summary.verdict.level), &title(summary)));
+    let mut lines: Vec<_> =
+        sentence(verdict_style(summary.verdict.level), &title(summary)).collect();
     if !summary.members.is_empty() {
         lines.extend(table(&summary.members, columns));
         lines.extend(sentence(Style::Plain, &figures(summary)));
