@@ -19,6 +19,7 @@
 //!   decode.rs      readable values and their differences, by the crate `values`
 //!   http.rs        GET of a member's metrics                 log.rs  failure.rs
 //!   pages.rs       ranges in pages of bounded size           supervisor.rs  kills an orphaned job
+//!   transfer/      the planner and the writer of `kv`
 //!   manual.rs      docs/reference/etcdctl.md and the man pages
 //! ```
 //!
@@ -56,6 +57,7 @@ mod session;
 mod supervisor;
 mod survey;
 mod terminal;
+mod transfer;
 
 #[cfg(test)]
 mod tests;

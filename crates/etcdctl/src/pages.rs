@@ -40,11 +40,35 @@ impl Pages {
         self.is_done = false;
     }
 
+    /// Reads all further pages at the newest revision.
+    pub(crate) fn unpin(&mut self) {
+        self.request.revision = 0;
+    }
+
+    /// The next page has no keys before this one, which must be in the range.
+    pub(crate) fn skip_to(&mut self, key: &[u8]) {
+        if !self.is_done && self.request.key < key {
+            self.request.key = key.to_vec().into();
+        }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.is_done
+    }
+
     pub(crate) async fn next(&mut self) -> Result<Option<RangeResponse>, Error> {
+        self.next_with(&self.client.clone()).await
+    }
+
+    /// After an error, the next call requests the same page.
+    pub(crate) async fn next_with(
+        &mut self,
+        client: &Client,
+    ) -> Result<Option<RangeResponse>, Error> {
         if self.is_done {
             return Ok(None);
         }
-        let page = read(&self.client, &mut self.request).await?;
+        let page = read(client, &mut self.request).await?;
         let fitting = page.kvs.len() * PAGE_BYTES / page.encoded_len().max(1);
         self.request.limit = i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, self.keys_max);
         match page.kvs.last().filter(|_| page.more) {

@@ -12,15 +12,26 @@ use retcd_go_format::stray::HIDDEN;
 const CLEAR: u8 = 0x15; // Ctrl-U
 const BACKSPACES: [u8; 2] = [0x08, 0x7f];
 
-/// Shows `text` and reads a line. Empty at the end of the input.
-pub(crate) fn prompt(text: &str) -> Result<String, Failure> {
-    let mut stdout = std::io::stdout();
+/// The text of a prompt, and where it is shown.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Prompt<'a> {
+    /// As in etcd.
+    Stdout(&'a str),
+    Stderr(&'a str),
+}
+
+/// Shows the prompt and reads a line. Empty at the end of the input.
+pub(crate) fn prompt(prompt: Prompt<'_>) -> Result<String, Failure> {
+    let (text, out): (_, &mut dyn Write) = match prompt {
+        Prompt::Stdout(text) => (text, &mut std::io::stdout()),
+        Prompt::Stderr(text) => (text, &mut std::io::stderr()),
+    };
     // The password is read even if the prompt cannot be shown.
-    let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
+    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     let raw = Raw::begin();
     let line = read_line(&mut std::io::stdin().lock(), raw.is_some());
     drop(raw);
-    let _ = stdout.write_all(b"\n").and_then(|()| stdout.flush());
+    let _ = out.write_all(b"\n").and_then(|()| out.flush());
     line
 }
 
@@ -34,11 +45,12 @@ pub(crate) fn prompt_for_new(user: &str) -> Result<String, Failure> {
         let words = |error: &str| format!("failed to ask password: {error}");
         failure.in_words(words).with_exit(Exit::BadArgs)
     };
-    let password = prompt(&format!("Password of {user}: ")).map_err(refused)?;
+    let password = prompt(Prompt::Stdout(&format!("Password of {user}: "))).map_err(refused)?;
     if password.is_empty() {
         return Err(Failure::bad_args("empty password"));
     }
-    let again = prompt(&format!("Type password of {user} again for confirmation: "));
+    let again =
+        prompt(Prompt::Stdout(&format!("Type password of {user} again for confirmation: ")));
     if again.map_err(refused)? != password {
         return Err(Failure::bad_args("given passwords are different"));
     }

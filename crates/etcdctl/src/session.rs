@@ -30,11 +30,14 @@ use crate::connector::{Connector, build};
 use crate::diagnosis::{self, Stage};
 use crate::failure;
 use crate::long_call;
+use crate::password::Prompt;
 use crate::print::{Printer, Reply};
 use crate::security::Security;
 use retcd_command_line::{Exit, Failure};
 use retcd_command_line::{Flags, Invocation};
 use retcd_net::discovery::{self, ClientRecord};
+
+const PASSWORD_PROMPT: &str = "Password: ";
 
 /// The client, printer and settings of a command.
 pub(crate) struct Session {
@@ -46,6 +49,7 @@ pub(crate) struct Session {
     pub(crate) printer: Printer,
     /// The flags of the command line, completed by the environment and the context.
     pub(crate) flags: Flags,
+    given: Flags,
 }
 
 impl Session {
@@ -57,21 +61,26 @@ impl Session {
         Self::open_without_login(invocation)?.logged_in()
     }
 
+    /// As [`open`](Self::open), for a command whose stdout must not contain a password prompt.
+    pub(crate) fn open_for_data(invocation: &Invocation) -> Result<Self, Failure> {
+        Self::new(Settings::read(invocation)?, Prompt::Stderr(PASSWORD_PROMPT))?.logged_in()
+    }
+
     /// A logged-in session of a context alone. Of the invocation's flags and variables it takes
     /// only timeouts, size limits and the output format.
     ///
     /// Unanswered requests are [explained](diagnosis::explain) by the session that logged in last.
     pub(crate) fn of_context(invocation: &Invocation, name: &str) -> Result<Self, Failure> {
         let prompt = format!("Password for context {name}: ");
-        Self::new(Settings::of_context(invocation, name)?, &prompt)?.logged_in()
+        Self::new(Settings::of_context(invocation, name)?, Prompt::Stderr(&prompt))?.logged_in()
     }
 
     /// As [`open`](Self::open), for a command that continues if [`log_in`](Self::log_in) fails.
     pub(crate) fn open_without_login(invocation: &Invocation) -> Result<Self, Failure> {
-        Self::new(Settings::read(invocation)?, "Password: ")
+        Self::new(Settings::read(invocation)?, Prompt::Stdout(PASSWORD_PROMPT))
     }
 
-    fn new(settings: Settings, prompt: &str) -> Result<Self, Failure> {
+    fn new(settings: Settings, prompt: Prompt<'_>) -> Result<Self, Failure> {
         let flags = &settings.flags;
         if flags.bool("debug") {
             settings.print();
@@ -107,6 +116,7 @@ impl Session {
             reports_delay: Cell::new(false),
             printer,
             flags: settings.flags,
+            given: settings.given,
         })
     }
 
@@ -202,6 +212,11 @@ impl Session {
     /// The endpoints as given or discovered.
     pub(crate) fn endpoints(&self) -> &[String] {
         &self.connector.config.endpoints
+    }
+
+    /// Whether the command line sets this global flag for this session.
+    pub(crate) fn is_given(&self, flag: &str) -> bool {
+        self.given.is_changed(flag)
     }
 
     /// How long a short command may take.

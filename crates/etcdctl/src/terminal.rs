@@ -20,6 +20,14 @@ pub(crate) fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
 }
 
+/// After stdin has been read to its end: lets prompts read from the terminal, if there is one.
+pub(crate) fn replace_stdin() {
+    if let Ok(terminal) = std::fs::File::open("/dev/tty") {
+        // After a failure stdin is still at its end, as without a terminal.
+        let _ = rustix::stdio::dup2_stdin(terminal);
+    }
+}
+
 /// Raw mode of the terminal, until this is dropped.
 pub(crate) struct Raw {
     _on_signal: Option<Cleanup>,

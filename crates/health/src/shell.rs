@@ -16,7 +16,7 @@ pub struct Shell {
 
 impl Shell {
     /// `options` are global flags. They replace those of the examination.
-    pub(crate) fn etcdctl(&self, options: &[(&str, &str)], words: &[&str]) -> String {
+    pub fn etcdctl(&self, options: &[(&str, &str)], words: &[&str]) -> String {
         let inherited = self.flags.iter().map(|(flag, value)| (*flag, value.as_str()));
         let inherited = inherited.filter(|(flag, _)| options.iter().all(|(own, _)| own != flag));
         // These variables would select other endpoints, or change the output that a step reads.

@@ -17,9 +17,11 @@ mod diff;
 mod kubernetes;
 mod layout;
 mod limits;
+mod secrets;
 mod yaml;
 
 pub use self::decode::decode;
+pub use self::secrets::may_hold_secret;
 
 use std::borrow::Cow;
 

@@ -73,6 +73,7 @@ pub const DECODERS: &[Decoder] = &[
     Decoder { name: "reports", decode: responses::reports, examples: responses::report_examples },
     Decoder { name: "console", decode: tools::console, examples: tools::console_examples },
     Decoder { name: "etcdctl_input", decode: tools::input, examples: tools::input_examples },
+    Decoder { name: "key_file", decode: tools::key_file, examples: tools::key_file_examples },
     Decoder { name: "host_files", decode: tools::host_files, examples: tools::host_file_examples },
     Decoder {
         name: "discovery",

@@ -1,4 +1,4 @@
-//! Input of the tools: requests to the console's proxy, etcdctl's input, and a host's settings.
+//! Input of the tools: requests to the console's proxy, etcdctl's input and files, and a host's settings.
 
 use std::cell::Cell;
 use std::io::Cursor;
@@ -9,6 +9,7 @@ use http::header::{AUTHORIZATION, HOST, ORIGIN};
 use http::{Method, Request, Response, StatusCode};
 use retcd_etcdctl::fuzzing::{self as etcdctl, DetachedConsole};
 use retcd_http_server::http1;
+use retcd_key_file::{Encoder, Header};
 use retcd_preflight::Deployment;
 use retcd_startup::mounts;
 use retcd_tokens::auth_file::AuthFile;
@@ -99,6 +100,34 @@ pub(crate) fn input_examples() -> Vec<Vec<u8>> {
         "--rev 3 --prefix \"k\" -- é\x1b[1;5D\x17\x1b[A\x1b[3~",
     ];
     texts.map(Vec::from).to_vec()
+}
+
+/// The files of `etcdctl kv import`.
+pub(crate) fn key_file(input: &[u8]) -> bool {
+    let read = |input: &[u8]| {
+        let mut records = Vec::new();
+        let origin = retcd_key_file::read(input, &mut |record, _| {
+            records.push(record);
+            Ok(())
+        });
+        origin.map(|_| records).inspect_err(|it| assert!(!it.reason.contains(char::is_control)))
+    };
+    let Ok(records) = read(input) else { return false };
+    let mut encoder = Encoder::new(&Header { prefix: "".into(), cluster: None, revision: 1 });
+    records.iter().for_each(|record| encoder.push(record));
+    assert_eq!(read(encoder.finish().as_bytes()), Ok(records));
+    true
+}
+
+pub(crate) fn key_file_examples() -> Vec<Vec<u8>> {
+    let export = r#"{"prefix":"a","cluster":"1f","revision":2}
+{"key":"a\u00e9","value":"🦀","lease":"-2b","ttl":9}
+{"key_base64":"Yf8=","value_base64":"AA=="}
+{"count":2}"#;
+    let response =
+        r#"[{"header":{"cluster_id":7},"kvs":[{"key":"YQ==","value":"MQ==","lease":3}]}]"#;
+    let utf16 = ["\u{feff}", export].concat().encode_utf16().flat_map(u16::to_le_bytes).collect();
+    vec![export.into(), response.into(), utf16]
 }
 
 /// Pod manifests, auth files, cgroup and mount files, AWS profiles and proxy variables.

@@ -1,4 +1,8 @@
-//! Finds the last deletion of a key, for `--before-delete`.
+//! Finds the last deletion of a key or under a prefix, for `--before-delete`.
+
+use std::fmt;
+
+use retcd_state_machine::{ReadError, Reader};
 
 use super::Work;
 use super::replay::replay;
@@ -6,16 +10,52 @@ use crate::names::Position;
 use crate::plan::{Plan, Target};
 use crate::{Error, Shortfall};
 
+/// What was deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Deleted {
+    Key(Vec<u8>),
+    /// Any key without a lease under this prefix. Leased keys come and go in normal operation.
+    Prefix(Vec<u8>),
+}
+
+impl Deleted {
+    /// The last revision above `after` with such a deletion.
+    ///
+    /// # Errors
+    /// The database cannot be read.
+    pub fn last(&self, reader: &Reader, after: i64) -> Result<Option<i64>, ReadError> {
+        match self {
+            Deleted::Key(key) => Ok(reader.last_deletion(key, after)),
+            Deleted::Prefix(prefix) => reader.last_deletion_under(prefix, after),
+        }
+    }
+}
+
+impl fmt::Display for Deleted {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Deleted::Key(key) => formatter.write_str(&String::from_utf8_lossy(key)),
+            Deleted::Prefix(prefix) => {
+                write!(
+                    formatter,
+                    "a key without a lease under {:?}",
+                    String::from_utf8_lossy(prefix)
+                )
+            }
+        }
+    }
+}
+
 /// Returns the deletion's revision, and why a later one may have been missed. The search goes back
 /// copy by copy, since a compaction removes the tombstone.
 pub(super) async fn last_deletion(
     plan: &mut Plan<'_>,
-    key: &[u8],
+    deleted: &Deleted,
     work: Work<'_>,
 ) -> Result<(i64, Option<Shortfall>), Error> {
     let (mut target, mut shortfall) = (Target::Newest, None);
     loop {
-        let state = replay(plan, target, Some(key), work).await?;
+        let state = replay(plan, target, Some(deleted), work).await?;
         shortfall = shortfall.or(state.shortfall);
         if let Some(revision) = state.deletion {
             return Ok((revision, shortfall));
@@ -24,7 +64,7 @@ pub(super) async fn last_deletion(
         let Position { term, index } = state.start.position();
         target = Target::Entry(Position { term, index: index.saturating_sub(1) });
         if index == 0 || plan.start_for(target).is_none() {
-            let key = String::from_utf8_lossy(key).into_owned();
+            let key = deleted.to_string();
             return Err(match shortfall {
                 None => Error::NeverDeleted { key, compacted_revision: state.compacted_at_start },
                 Some(shortfall) => Error::DeletionUnknown { key, shortfall: shortfall.into() },

@@ -13,6 +13,7 @@ use retcd_state_machine::history::HistoryRecord;
 use retcd_storage::backend::LmdbBackend;
 use retcd_storage::encryption;
 
+pub use self::deletion::Deleted;
 use self::deletion::last_deletion;
 use self::replay::{State, no_start, replay};
 use crate::names::{HistoryName, Position};
@@ -36,8 +37,8 @@ pub enum Moment {
     Revision(i64),
     /// Milliseconds since 1970.
     Time(i64),
-    /// The revision before the last deletion of this key.
-    BeforeDelete(Vec<u8>),
+    /// The revision before the last such deletion.
+    BeforeDelete(Deleted),
 }
 
 /// A restored state.
@@ -95,8 +96,8 @@ pub async fn restore(
                     let restored = restore_from(plan, target, located.doubt, accepts_loss, work);
                     return Ok(Restored { bracket: Some(located.bracket), ..restored.await? });
                 }
-                Moment::BeforeDelete(ref key) => {
-                    let (deletion, shortfall) = last_deletion(plan, key, work).await?;
+                Moment::BeforeDelete(ref deleted) => {
+                    let (deletion, shortfall) = last_deletion(plan, deleted, work).await?;
                     // The state before it may be in an earlier history.
                     (moment, doubt) = (Moment::Revision(deletion - 1), shortfall);
                     Target::Revision(deletion - 1)

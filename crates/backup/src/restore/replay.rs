@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use retcd_api::raftpb::Entry;
 use retcd_conversion::{LEARNER_LIMIT_GUESSES, LearnerLimit, Replay};
-use retcd_state_machine::backend::MemoryBackend;
+use retcd_state_machine::backend::{Failure, MemoryBackend};
 use retcd_storage::backend::LmdbBackend;
 
-use super::Work;
+use super::{Deleted, Work};
 use crate::log::is_about_members;
 use crate::names::Position;
 use crate::plan::{Cursor, Plan, Point, Start, Target};
@@ -30,8 +30,8 @@ pub(super) struct State<'k> {
     proof: Option<Proof>,
     pub(super) is_proven: bool,
     pub(super) is_first_of_revision: bool,
-    /// The key whose last `deletion` is wanted.
-    key: Option<&'k [u8]>,
+    /// The keys whose last `deletion` is wanted.
+    deleted: Option<&'k Deleted>,
     pub(super) deletion: Option<i64>,
     pub(super) shortfall: Option<Shortfall>,
 }
@@ -40,7 +40,7 @@ pub(super) struct State<'k> {
 pub(super) async fn replay<'k>(
     plan: &mut Plan<'_>,
     target: Target,
-    key: Option<&'k [u8]>,
+    deleted: Option<&'k Deleted>,
     work: Work<'_>,
 ) -> Result<State<'k>, Error> {
     let mut guesses = &LEARNER_LIMIT_GUESSES[..];
@@ -56,7 +56,7 @@ pub(super) async fn replay<'k>(
         plan.store.expect_reads(plan.replay_bytes(start, target));
         let Some(mut replay) = load(plan, start, work).await? else { continue };
         replay.learner_limit = LearnerLimit::guessing(guesses[0]);
-        let mut state = State::new(replay, start, plan.proof(), key)?;
+        let mut state = State::new(replay, start, plan.proof(), deleted)?;
         let mut is_reached = state.advance(plan, target).await?;
         // Upkeep may have replaced the missing objects, and the writer may have added more.
         if !is_reached && state.disagreement.is_none() && plan.list_again().await? {
@@ -108,10 +108,10 @@ impl<'k> State<'k> {
         replay: Replay,
         start: Start,
         proof: Option<Proof>,
-        key: Option<&'k [u8]>,
+        deleted: Option<&'k Deleted>,
     ) -> Result<Self, Error> {
         let mut state = State {
-            deletion: key.and_then(|key| replay.reader().last_deletion(key, 0)),
+            deletion: None,
             compacted_at_start: replay.reader().compacted_revision(),
             replay,
             start,
@@ -123,9 +123,10 @@ impl<'k> State<'k> {
             proof,
             is_proven: false,
             is_first_of_revision: false,
-            key,
+            deleted,
             shortfall: None,
         };
+        state.find_deletion(0)?;
         state.compare_hash()?;
         Ok(state)
     }
@@ -191,12 +192,19 @@ impl<'k> State<'k> {
         self.position = Position { term: entry.term, index: entry.index };
         if self.revision() > before {
             self.is_first_of_revision = true;
-            let deletion = self.key.and_then(|key| self.replay.reader().last_deletion(key, before));
-            self.deletion = deletion.or(self.deletion);
+            self.find_deletion(before)?;
         } else if self.is_first_of_revision {
             self.is_first_of_revision = is_about_members(entry);
         }
         self.compare_hash()
+    }
+
+    fn find_deletion(&mut self, after: i64) -> Result<(), Error> {
+        let Some(deleted) = self.deleted else { return Ok(()) };
+        let found = deleted.last(self.replay.reader(), after);
+        let found = found.map_err(|error| Failure::because("a deleted key", error))?;
+        self.deletion = found.or(self.deletion);
+        Ok(())
     }
 
     fn compare_revision(&mut self, batch: &Batch) {

@@ -1,5 +1,7 @@
 //! What was written to a backup is restored as it was at each moment.
 
+use retcd_backup::restore::Deleted;
+
 use super::*;
 
 #[test]
@@ -152,13 +154,15 @@ fn a_deleted_key_comes_back_also_after_a_compaction() {
         .await;
         let histories = Catalog::histories(&store).await.unwrap();
         assert_eq!(histories, [HistoryName { cluster_id: CLUSTER_ID, earlier: 0 }]);
-        let moment = Moment::BeforeDelete(b"lost".to_vec());
-        let keys = restored(&store, None, &moment).await.unwrap();
-        assert_eq!(keys[&b"lost"[..]], b"precious");
-        assert_eq!(keys[&b"a"[..]], b"1");
-        let never = Moment::BeforeDelete(b"a".to_vec());
-        let refused = restored(&store, None, &never).await;
-        assert!(matches!(refused, Err(Error::NeverDeleted { .. })));
+        for deleted in [Deleted::Key("lost".into()), Deleted::Prefix("lo".into())] {
+            let keys = restored(&store, None, &Moment::BeforeDelete(deleted)).await.unwrap();
+            assert_eq!(keys[&b"lost"[..]], b"precious");
+            assert_eq!(keys[&b"a"[..]], b"1");
+        }
+        for kept in [Deleted::Key("lo".into()), Deleted::Prefix("a".into())] {
+            let refused = restored(&store, None, &Moment::BeforeDelete(kept)).await;
+            assert!(matches!(refused, Err(Error::NeverDeleted { .. })));
+        }
     });
 }
 

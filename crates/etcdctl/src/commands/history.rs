@@ -23,8 +23,8 @@ pub(super) const COMMAND: Command = Command {
            was written, and what changed. JSON and Kubernetes objects are compared field by field, other text line by line.\n\n\
            etcd members do not support this; use `etcdctl watch --rev` with them.\n\n\
            --restore writes back the value that the key had at a revision, byte for byte. For the revision of a deletion \
-           that is the value before it. The key gets no lease. Nothing is written if another client changes the key at the \
-           same time. --restore-from reads the value from another cluster, such as one that was restored from a backup.",
+           that is the value before it. The key keeps its current lease, and a deleted key gets none. A deleted key of a lock or an election \
+           is refused. Nothing is written if another client changes the key at the same time. --restore-from reads the value from another cluster, such as one that was restored from a backup.",
     flags: &[
         Flag::int_of("limit", "20", "maximum number of versions to show (0 means all)"),
         Flag::int("before", "show only versions before this revision"),
@@ -165,7 +165,7 @@ fn revision_of(event: &Event) -> i64 {
 }
 
 /// When and by whom a revision was written, as the end of its line.
-fn stamp_text(stamp: &Stamp) -> String {
+pub(super) fn stamp_text(stamp: &Stamp) -> String {
     let name = printable(stamp.name.as_bytes());
     let when = match stamp.time_ms {
         0 => String::new(),

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::failure;
+use crate::password::Prompt;
 use crate::print::write_out;
 use crate::security::Security;
 use crate::session::{Credentials, Session};
@@ -86,7 +87,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let credentials = Credentials::read(
         flags.text("dest-user"),
         flags.text("dest-password"),
-        "Destination Password: ",
+        Prompt::Stdout("Destination Password: "),
     )?;
     let destination = String::from_utf8_lossy(destination).into_owned();
     let mirror = Mirror {

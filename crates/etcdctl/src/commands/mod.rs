@@ -19,6 +19,7 @@ mod elect;
 mod endpoint;
 mod get;
 mod history;
+mod kv;
 mod lease;
 pub(crate) mod limit;
 mod lock;
@@ -88,6 +89,7 @@ pub(crate) static ROOT: Command = Command {
         context::COMMAND,
         doctor::COMMAND,
         history::COMMAND,
+        kv::COMMAND,
         limit::COMMAND,
         status::COMMAND,
         top::COMMAND,

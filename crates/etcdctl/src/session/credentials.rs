@@ -7,7 +7,7 @@ use retcd_command_line::{Exit, Failure, Flags};
 use retcd_go_format::os_error;
 use retcd_tokens::auth_file::password_in_file;
 
-use crate::password;
+use crate::password::{self, Prompt};
 
 const SHELL: &str = "/bin/sh";
 
@@ -19,7 +19,11 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     /// `user` is `name` or `name:password`. A missing password is read after `prompt`.
-    pub(crate) fn read(user: &str, password: &str, prompt: &str) -> Result<Option<Self>, Failure> {
+    pub(crate) fn read(
+        user: &str,
+        password: &str,
+        prompt: Prompt<'_>,
+    ) -> Result<Option<Self>, Failure> {
         if user.is_empty() {
             return Ok(None);
         }
@@ -32,7 +36,7 @@ impl Credentials {
     }
 
     /// The login of the global flags.
-    pub(super) fn of_flags(flags: &Flags, prompt: &str) -> Result<Option<Self>, Failure> {
+    pub(super) fn of_flags(flags: &Flags, prompt: Prompt<'_>) -> Result<Option<Self>, Failure> {
         let [user, password, command] =
             ["user", "password", "password-command"].map(|name| flags.text(name));
         if user.is_empty() || command.is_empty() {

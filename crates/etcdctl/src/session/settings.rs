@@ -12,7 +12,7 @@ use crate::print::{Format, Printer, without_controls};
 pub(super) struct Settings {
     pub(super) flags: Flags,
     /// The part of `flags` that is from the command line.
-    given: Flags,
+    pub(super) given: Flags,
     /// The flags whose variables may be set, and are not used.
     unused_variables: &'static [Purpose],
 }

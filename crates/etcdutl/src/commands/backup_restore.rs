@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use retcd_backup::plan::{Bracket, Location};
-use retcd_backup::restore::{self, Moment, Restored, Work};
+use retcd_backup::restore::{self, Deleted, Moment, Restored, Work};
 use retcd_backup::{Error, HistoryName, Keys, Manifest, Store, format_time, is_running};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::NewCluster;
@@ -16,6 +16,15 @@ use super::restore::{
 };
 use crate::{keys, log, progress};
 
+pub(super) const TO_REVISION: Flag =
+    Flag::int_of("to-revision", "0", "revision to restore (default: the newest)");
+
+pub(super) const TO_TIME: Flag = Flag::text(
+    "to-time",
+    "",
+    "point in time to restore: 2026-01-31T12:00:00Z, or 10m for ten minutes ago",
+);
+
 pub(super) const COMMAND: Command = Command {
     operands: "--from <directory or URL> [options]",
     short: "Restores a member from a continuous backup (point-in-time restore)",
@@ -24,12 +33,8 @@ pub(super) const COMMAND: Command = Command {
         KEY_FILE,
         ALLOW_UNENCRYPTED,
         CLUSTER,
-        Flag::int_of("to-revision", "0", "revision to restore (default: the newest)"),
-        Flag::text(
-            "to-time",
-            "",
-            "point in time to restore: 2026-01-31T12:00:00Z, or 10m for ten minutes ago",
-        ),
+        TO_REVISION,
+        TO_TIME,
         Flag::text("before-delete", "", "restore the revision before this key was last deleted"),
         DATA_DIR,
         WAL_DIR,
@@ -48,7 +53,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(invocation.wrong_count("0"));
     }
     let flags = &invocation.flags;
-    let moment = moment(invocation)?;
+    let key = flags.is_changed("before-delete").then(|| flags.text("before-delete"));
+    let moment = moment(invocation, key.map(|key| Deleted::Key(key.into())))?;
     let keys = backup::keys(invocation)?;
     let only = backup::selected(invocation)?;
     // Wrong flags fail before the backup is read.
@@ -62,18 +68,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let mut location = Location::read(&store, keys.as_ref()).await?;
         let revisions = UsedRevisions::at(&location);
         only.map_or(Ok(()), |history| location.select(history))?;
-        backup::warn_of_histories(&location);
-        for end in location.histories.iter().filter_map(backup::describe_end) {
-            log::info(&end, &[]);
-        }
         let work = Work { database: &database, keys: &disk_keys };
-        let restored =
-            restore::restore(&mut location, &moment, flags.bool(ACCEPT_LOSS.name), work).await;
-        backup::warn_of_faults(&location);
-        if !matches!(restored, Err(Error::Undecided(_))) {
-            backup::warn_of_omissions(&location);
-        }
-        let restored = restored?;
+        let restored = restore(invocation, &mut location, &moment, work).await?;
         let same_state = match moment {
             _ if !has_others => None,
             _ if restored.is_first_of_revision => Some(Moment::Revision(restored.point.revision)),
@@ -86,11 +82,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         };
         Ok((restored, revisions, same_state))
     })?;
-    let Restored { backend, history, point, shortfall, bracket, .. } = restored;
-    bracket.into_iter().for_each(log_bracket);
-    if let Some(shortfall) = shortfall {
-        log::warn(&format!("as accepted, data may be lost: {shortfall}"), &[]);
-    }
+    let Restored { backend, history, point, .. } = restored;
     let cluster = cluster_at(invocation, point.revision, None)?;
     let bumped = match revisions.of_running(invocation, keys.as_ref(), &cluster)? {
         Some(theirs) if theirs > point.revision => Some(theirs),
@@ -115,6 +107,31 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         log_target_of_others(same_state.as_ref(), &revision, &history);
     }
     Ok(())
+}
+
+/// Restores a database, and logs all that casts doubt on it.
+pub(super) async fn restore(
+    invocation: &Invocation,
+    location: &mut Location<'_>,
+    moment: &Moment,
+    work: Work<'_>,
+) -> Result<Restored, Error> {
+    backup::warn_of_histories(location);
+    for end in location.histories.iter().filter_map(backup::describe_end) {
+        log::info(&end, &[]);
+    }
+    let accepts_loss = invocation.flags.bool(ACCEPT_LOSS.name);
+    let restored = restore::restore(location, moment, accepts_loss, work).await;
+    backup::warn_of_faults(location);
+    if !matches!(restored, Err(Error::Undecided(_))) {
+        backup::warn_of_omissions(location);
+    }
+    let restored = restored?;
+    restored.bracket.into_iter().for_each(log_bracket);
+    if let Some(shortfall) = &restored.shortfall {
+        log::warn(&format!("as accepted, data may be lost: {shortfall}"), &[]);
+    }
+    Ok(restored)
 }
 
 fn log_target_of_others(same_state: Option<&Moment>, revision: &str, history: &str) {
@@ -216,7 +233,8 @@ impl UsedRevisions {
     }
 }
 
-fn moment(invocation: &Invocation) -> Result<Moment, Failure> {
+/// `deleted` is the meaning of `--before-delete`, if that is given.
+pub(super) fn moment(invocation: &Invocation, deleted: Option<Deleted>) -> Result<Moment, Failure> {
     let flags = &invocation.flags;
     let given: Vec<Moment> = [
         (flags.is_changed("to-revision")).then(|| Ok(Moment::Revision(flags.int("to-revision")))),
@@ -228,8 +246,7 @@ fn moment(invocation: &Invocation) -> Result<Moment, Failure> {
                 ))
             })
         }),
-        (flags.is_changed("before-delete"))
-            .then(|| Ok(Moment::BeforeDelete(flags.text("before-delete").as_bytes().to_vec()))),
+        deleted.map(|deleted| Ok(Moment::BeforeDelete(deleted))),
     ]
     .into_iter()
     .flatten()

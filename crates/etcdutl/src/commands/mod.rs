@@ -7,6 +7,7 @@ mod check;
 mod defrag;
 mod export;
 mod hashkv;
+mod kv;
 mod migrate;
 mod recover;
 mod restore;
@@ -49,6 +50,7 @@ pub(crate) static ROOT: Command = Command {
         backup_restore::COMMAND,
         BACKUP,
         recover::COMMAND,
+        kv::COMMAND,
         completion::COMPLETE,
     ],
     ..Command::new("etcdutl", "", Action::Group)

@@ -107,14 +107,6 @@ impl Reader {
         keys + old_versions(&store) > crate::mvcc::LONG_KEYS
     }
 
-    /// The last revision above `after` that has deleted a key. Also a compacted one, until its trace is removed.
-    pub fn last_deletion(&self, key: &[u8], after: i64) -> Option<i64> {
-        let store = self.shared.store.read();
-        let entry = store.index.get(key)?;
-        let mut newer = entry.versions_before(i64::MAX).take_while(|version| version.main > after);
-        newer.find(|version| version.is_tombstone()).map(|version| version.main)
-    }
-
     /// The versions of a key that a read can still see, the newest first.
     ///
     /// # Errors

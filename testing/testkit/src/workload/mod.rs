@@ -186,7 +186,7 @@ impl Workload {
 
     /// All members are down, and an older state takes their place: what was done since `lag`
     /// before their `failure` may be lost, however long the recovery has taken.
-    pub fn may_have_lost(&self, failure: std::time::Instant, lag: Duration) {
+    pub fn may_have_lost(&self, failure: Instant, lag: Duration) {
         let now = self.shared.now();
         let time = u64::try_from((failure.elapsed() + lag).as_nanos()).expect("a short time");
         let mut losses = self.shared.losses.lock().unwrap_or_else(PoisonError::into_inner);

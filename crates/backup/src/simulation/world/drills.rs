@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::cluster::{Cluster, KEYS, Pairs, State, true_ms};
 use super::{SECOND, World};
 use crate::plan::{Location, Omission};
-use crate::restore::{Moment, Restored, Work, restore};
+use crate::restore::{Deleted, Moment, Restored, Work, restore};
 use crate::simulation::faulty_store::FaultyStore;
 use crate::writer::Settings;
 use crate::{Error, HistoryName};
@@ -54,7 +54,7 @@ impl World {
         });
         let moment = match self.numbers.below(8) {
             0 => Moment::Newest,
-            1 => Moment::BeforeDelete(self.numbers.below(KEYS).to_string().into_bytes()),
+            1 => Moment::BeforeDelete(Deleted::Key(self.numbers.below(KEYS).to_string().into())),
             2..5 => Moment::Revision(state.revision),
             _ => Moment::Time(state.time_ms + i64::try_from(self.numbers.below(4000)).unwrap()),
         };
@@ -219,7 +219,7 @@ impl World {
             match moment {
                 Moment::Newest => {}
                 Moment::Revision(wanted) => assert_eq!(revision, *wanted),
-                Moment::BeforeDelete(key) => {
+                Moment::BeforeDelete(Deleted::Key(key) | Deleted::Prefix(key)) => {
                     let lacks_key = |it: &State| !it.keys.contains_key(key);
                     assert!(keys.contains_key(key) && later.first().is_some_and(lacks_key));
                     let mut later = later.iter().take_while(|it| it.entry.index <= last_index);

@@ -6,16 +6,19 @@
 use std::fmt::Write;
 
 use retcd_api::error::RpcError;
-use retcd_api::etcdserverpb::response_op::Response;
-use retcd_api::etcdserverpb::{PutResponse, TxnResponse};
+use retcd_api::etcdserverpb::PutResponse;
 use retcd_api::mvccpb::event::EventType;
 use retcd_api::mvccpb::{Event, KeyValue};
 use retcd_api::retcdpb::HistoryRequest;
-use retcd_client::{Client, Code, Error, Get, Put, Txn};
+use retcd_client::{Client, Code, Error, Get};
+use retcd_key_file::is_queued;
 
 use crate::failure;
 use crate::print::{Format, Reply, size, write_out};
 use crate::session::Session;
+use crate::transfer::calls::Calls;
+use crate::transfer::writer::{CHANGED, Writer};
+use crate::transfer::{Action, Entry};
 use retcd_command_line::{Exit, Failure};
 
 /// An earlier value.
@@ -39,25 +42,46 @@ pub(super) fn run(
     } else {
         session.client_of_restored_cluster(other)?
     };
-    let (earlier, reply) = session.block_on(async {
+    let (earlier, put) = session.block_on(async {
         // First of all: what is written after this is not overwritten.
         let current = read(&client, key, 0).await.map_err(|error| failure::request(&error))?;
         let earlier = find(&source, key, revision).await?;
-        let mod_revision = current.map_or(0, |kv| kv.mod_revision);
-        let put = Put::new(key.to_vec(), earlier.kv.value.clone()).prev_kv();
-        let unchanged = retcd_client::key(key.to_vec()).mod_revision_is(mod_revision);
-        let written = client.txn(Txn::new().when(unchanged).put(put)).await;
-        Ok((earlier, written.map_err(|error| failure::request(&error))?))
+        let put = write(session, &earlier.kv, current).await?;
+        Ok((earlier, put))
     })?;
-    let Some(put) = put_of(reply) else {
-        let text = "the key was modified concurrently and was not restored: check its history and try again";
-        return Err(Failure::new(Exit::Error, text));
-    };
     match session.printer.format {
         Format::Simple { .. } => write_out(describe(&earlier, &put, other).as_bytes()),
         Format::Fields | Format::Json | Format::Protobuf | Format::Table => {
             session.print(&Reply::Put(&put))
         }
+    }
+}
+
+async fn write(
+    session: &Session,
+    earlier: &KeyValue,
+    current: Option<KeyValue>,
+) -> Result<PutResponse, Failure> {
+    if current.is_none() && is_queued(&earlier.key, earlier.lease) {
+        return Err(Failure::error(
+            &"the key belonged to a lock or an election, which it would block without its lease",
+        ));
+    }
+    let (mod_revision, lease) = current.as_ref().map_or((0, 0), |kv| (kv.mod_revision, kv.lease));
+    let action = if current.is_some() { Action::Overwrite } else { Action::Create }.into();
+    let (key, value) = (earlier.key.clone(), earlier.value.clone());
+    let calls = Calls::new(session);
+    let writer = Writer::new(&calls);
+    writer
+        .write(vec![Entry { key, value, lease, action, mod_revision, ..Entry::default() }])
+        .await?;
+    let outcome = writer.outcome.into_inner();
+    match outcome.conflicts.entries().next()?.map(|step| step.notes.concat()).as_deref() {
+        None => Ok(PutResponse { header: outcome.header, prev_kv: current }),
+        Some(CHANGED) => Err(Failure::error(
+            &"the key was modified concurrently and was not restored: check its history and try again",
+        )),
+        Some(reason) => Err(Failure::error(&format!("the key was not restored: it {reason}"))),
     }
 }
 
@@ -138,15 +162,6 @@ async fn version_before(
     Ok(source.inspection().history(request).await?.versions.into_iter().next())
 }
 
-/// The reply to the put, if the condition held.
-fn put_of(reply: TxnResponse) -> Option<PutResponse> {
-    let response = reply.responses.into_iter().next().filter(|_| reply.succeeded)?.response?;
-    match response {
-        Response::ResponsePut(put) => Some(PutResponse { header: reply.header, ..put }),
-        _ => None,
-    }
-}
-
 fn describe(earlier: &Earlier, put: &PutResponse, other: &str) -> String {
     let Earlier { kv, deletion } = earlier;
     let bytes = size(i64::try_from(kv.value.len()).unwrap_or(i64::MAX));
@@ -162,7 +177,9 @@ fn describe(earlier: &Earlier, put: &PutResponse, other: &str) -> String {
     if let Some(replaced) = &put.prev_kv {
         lines.push(format!("it replaces the value of revision {}", replaced.mod_revision));
     }
-    if kv.lease != 0 {
+    if let Some(lease) = put.prev_kv.as_ref().map(|kv| kv.lease).filter(|lease| *lease != 0) {
+        lines.push(format!("the key keeps its lease, {lease:x}"));
+    } else if kv.lease != 0 {
         lines.push(format!("the lease that it had then, {:x}, is not restored", kv.lease));
     }
     lines.join("\n") + "\n"

@@ -340,3 +340,21 @@ async fn doctor_merges_skipped_members_on_a_terminal() {
     terminal.expect("Checks:");
     assert!(terminal.screen().contains("m0, m1: --no-hashes is set"), "{}", terminal.screen());
 }
+
+#[test]
+fn a_restore_is_previewed_safely_and_confirmed() {
+    let (_member, tool) = start();
+    let key = format!("app/\x1b[2J{}", "x".repeat(300));
+    tool.expect(&["put", &key, "\u{202e}old"]);
+    tool.expect(&["put", &key, "new"]);
+    for (answer, value) in [("", "new\n"), ("y", "\u{202e}old\n")] {
+        let mut terminal = at_terminal(&tool, &["kv", "restore", "app/", "--rev=2", "--overwrite"]);
+        terminal.expect("Apply? [y/N] ");
+        let preview = terminal.screen();
+        assert!(!preview.contains("\x1b[2J") && !preview.contains('\u{202e}'), "{preview}");
+        assert!(preview.contains("x…"), "{preview}");
+        terminal.keys(&format!("{answer}{ENTER}"));
+        assert_eq!(terminal.wait().success(), answer == "y");
+        assert_eq!(tool.expect(&["get", &key, "--print-value-only"]), value);
+    }
+}

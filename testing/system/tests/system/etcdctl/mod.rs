@@ -9,6 +9,8 @@ mod discovery;
 mod doctor;
 mod golden;
 mod interactive;
+mod kv;
+mod kv_model;
 mod lasting;
 mod lock_and_elect;
 mod lock_jobs;

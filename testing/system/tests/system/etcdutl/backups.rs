@@ -63,6 +63,26 @@ fn put(member: &Member, keys: &[&str]) {
 }
 
 #[tokio::test]
+async fn a_prefix_is_exported_as_it_was_before_its_last_deletion() {
+    let site = Site::new();
+    let (member, _) = site.start(None);
+    let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
+    put(&member, &["app/a", "app/b", "other"]);
+    tool.expect(&["del", "app/", "--prefix"]);
+    let lease = tool.expect(&["lease", "grant", "600"]);
+    tool.expect(&["put", "app/leased", "1", "--lease", lease.split(' ').nth(1).unwrap()]);
+    tool.expect(&["del", "", "--prefix"]);
+    tool.expect(&["compact", "7"]);
+    site.wait_for_revision(7).await;
+    let export = site.command("kv export app/ --from backup --before-delete").output().unwrap();
+    assert!(export.status.success(), "{export:?}");
+    tool.run_with_input(&["kv", "import", "-", "--yes"], &export.stdout);
+    assert_eq!(tool.expect(&["get", "", "--prefix"]), "app/a\nvalue\napp/b\nvalue\n");
+    let (succeeds, text) = site.run("kv export none/ --from backup --before-delete");
+    assert!(!succeeds && text.contains("has no deletion of a key without a lease"), "{text}");
+}
+
+#[tokio::test]
 async fn a_first_attempt_does_not_hide_the_newer_state() {
     let site = Site::new();
     let (member, _) = site.start(None);

@@ -1,0 +1,246 @@
+//! The planner: compares the sorted source with the destination, and decides about each key.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use retcd_api::etcdserverpb::ResponseHeader;
+use retcd_api::mvccpb::KeyValue;
+use retcd_client::{Error, Get, RpcError};
+use retcd_command_line::progress::{Progress, Unit};
+use retcd_command_line::{Exit, Failure};
+use retcd_key_file::is_queued;
+
+use super::calls::Calls;
+use super::report::{Preview, difference};
+use super::source::{PAGE_KEYS_MAX, Source, remaining_ttl};
+use super::spool::Spool;
+use super::writer::BatchSize;
+use super::{Action, Counts, Entry};
+use crate::failure;
+use crate::pages::Pages;
+use crate::print::printable;
+
+/// What the flags allow beyond creating keys.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Options {
+    pub(crate) overwrites: bool,
+    pub(crate) deletes: bool,
+    pub(crate) has_leases: bool,
+}
+
+/// Where the keys go.
+pub(crate) struct Target<'a> {
+    pub(crate) calls: &'a Calls,
+    /// The first response. Keys that change after it are left alone.
+    pub(crate) header: ResponseHeader,
+    /// Takes the place of the source's prefix.
+    pub(crate) new_prefix: Option<&'a [u8]>,
+    /// Whether the source is from this cluster; `None` if that is unknown.
+    pub(crate) is_source: Option<bool>,
+}
+
+impl Target<'_> {
+    /// The prefix of all keys that may change.
+    pub(crate) fn prefix(&self, source: &Source) -> Vec<u8> {
+        let (replaced, common) = source.prefix();
+        [self.new_prefix.unwrap_or(replaced), common].concat()
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Plan {
+    /// By key. Equal keys have none.
+    pub(super) steps: Spool,
+    pub(crate) counts: Counts,
+    pub(super) equal: u64,
+    /// Keys that were skipped only for the lack of `--leases`.
+    pub(super) leased: u64,
+    /// Whether all writes fit into one transaction.
+    pub(super) size: BatchSize,
+}
+
+pub(crate) async fn plan(
+    source: &mut Source,
+    target: &Target<'_>,
+    options: Options,
+    preview: Preview,
+) -> Result<Plan, Failure> {
+    let prefix = target.prefix(source);
+    let replaced_bytes = source.prefix().0.len();
+    let mut progress = Progress::on_terminal("compare", Unit::Of("keys"), source.count);
+    let mut existing = Existing::new(target, prefix);
+    let mut planner =
+        Planner { target, options, preview, plan: Plan::default(), live_leases: HashMap::new() };
+    let (mut keys, mut previous) = (source.keys.sorted()?, (Bytes::new(), 0));
+    while let Some(mut entry) = keys.next()? {
+        if entry.key == previous.0 {
+            let (key, first, second) = (printable(&entry.key), previous.1, entry.line);
+            let text = format!("line {second}: the key {key} is also on line {first}");
+            return Err(Failure::new(Exit::InvalidInput, text));
+        }
+        previous = (entry.key.clone(), entry.line);
+        let was_queued = is_queued(&entry.key, entry.lease);
+        if let Some(prefix) = target.new_prefix {
+            entry.key = [prefix, &entry.key[replaced_bytes..]].concat().into();
+        }
+        if !options.deletes {
+            existing.skip_to(&entry.key);
+        }
+        while let Some(kv) = existing.next_if(|key| key < &entry.key[..]).await? {
+            planner.add_surplus(kv)?;
+        }
+        let current = existing.next_if(|key| key == &entry.key[..]).await?;
+        planner.add(entry, was_queued, current).await?;
+        progress.add(1);
+    }
+    while options.deletes
+        && let Some(kv) = existing.next_if(|_| true).await?
+    {
+        planner.add_surplus(kv)?;
+    }
+    Ok(planner.plan)
+}
+
+struct Planner<'a> {
+    target: &'a Target<'a>,
+    options: Options,
+    preview: Preview,
+    plan: Plan,
+    live_leases: HashMap<i64, bool>,
+}
+
+impl Planner<'_> {
+    /// A key of the source.
+    async fn add(
+        &mut self,
+        mut entry: Entry,
+        was_queued: bool,
+        current: Option<KeyValue>,
+    ) -> Result<(), Failure> {
+        let is_equal =
+            |kv: &KeyValue| kv.value == entry.value && (kv.lease == 0) == (entry.lease == 0);
+        if current.as_ref().is_some_and(is_equal) {
+            self.plan.equal += 1;
+            return Ok(());
+        }
+        if was_queued || is_queued(&entry.key, entry.lease) {
+            return self.skip(entry.key, "belongs to a lock or an election");
+        }
+        let Some(current) = current else {
+            return match self.choose_lease(&mut entry).await? {
+                Some(reason) => self.skip(entry.key, reason),
+                None => self.push(Action::Create, entry),
+            };
+        };
+        if current.lease != 0 {
+            return self.skip(entry.key, "has a lease");
+        }
+        // With the lease, a permanent key would expire, and no command could undo that.
+        if entry.lease != 0 {
+            return self.skip(entry.key, "has a lease only in the source");
+        }
+        let action = if self.options.overwrites { Action::Overwrite } else { Action::Keep };
+        if self.preview.has_differences(self.plan.counts.of(action)) {
+            entry.notes = difference(&current, &entry.value);
+        }
+        entry.mod_revision = self.guard(&current);
+        self.push(action, entry)
+    }
+
+    /// A key that the source lacks.
+    fn add_surplus(&mut self, kv: KeyValue) -> Result<(), Failure> {
+        if kv.lease != 0 {
+            return self.skip(kv.key, "has a lease");
+        }
+        let mod_revision = self.guard(&kv);
+        self.push(Action::Delete, Entry { key: kv.key, mod_revision, ..Entry::default() })
+    }
+
+    /// After a compaction the scan sees later changes. The comparison of such a key must fail.
+    fn guard(&self, kv: &KeyValue) -> i64 {
+        kv.mod_revision.min(self.target.header.revision)
+    }
+
+    /// Returns the reason if a new key must be skipped for its lease.
+    async fn choose_lease(&mut self, entry: &mut Entry) -> Result<Option<&'static str>, Failure> {
+        if entry.lease == 0 {
+            return Ok(None);
+        }
+        if !self.options.has_leases {
+            self.plan.leased += 1;
+            return Ok(Some("had a lease"));
+        }
+        if self.target.is_source != Some(false) && self.is_live(entry.lease).await? {
+            entry.ttl = 0;
+            return Ok(None);
+        }
+        Ok(match self.target.is_source {
+            Some(true) => Some("its lease has ended"),
+            _ => (entry.ttl == 0).then_some("its lease has no known TTL"),
+        })
+    }
+
+    async fn is_live(&mut self, lease: i64) -> Result<bool, Failure> {
+        if let Some(is_live) = self.live_leases.get(&lease) {
+            return Ok(*is_live);
+        }
+        let ttl = remaining_ttl(self.target.calls, lease).await;
+        let is_live = ttl.map_err(|error| failure::request(&error))? > 0;
+        self.live_leases.insert(lease, is_live);
+        Ok(is_live)
+    }
+
+    fn skip(&mut self, key: Bytes, reason: &str) -> Result<(), Failure> {
+        self.push(Action::Skip, Entry { key, notes: vec![reason.to_owned()], ..Entry::default() })
+    }
+
+    fn push(&mut self, action: Action, mut step: Entry) -> Result<(), Failure> {
+        step.set_action(action);
+        self.plan.counts.add(action);
+        match action {
+            Action::Create | Action::Overwrite | Action::Delete => self.plan.size.add(&step),
+            Action::Keep | Action::Skip => step.value.clear(),
+        }
+        self.plan.steps.push(&step)
+    }
+}
+
+/// The keys of the destination, as of the target's first response.
+struct Existing<'a> {
+    calls: &'a Calls,
+    pages: Pages,
+    page: std::vec::IntoIter<KeyValue>,
+}
+
+impl<'a> Existing<'a> {
+    fn new(target: &Target<'a>, prefix: Vec<u8>) -> Self {
+        let range = Get::prefix(prefix).at(target.header.revision);
+        let pages = Pages::new(target.calls.client(), range, PAGE_KEYS_MAX);
+        Existing { calls: target.calls, pages, page: Vec::new().into_iter() }
+    }
+
+    /// Avoids reading the keys before this one.
+    fn skip_to(&mut self, key: &[u8]) {
+        while self.page.as_slice().first().is_some_and(|kv| kv.key < key) {
+            self.page.next();
+        }
+        if self.page.as_slice().is_empty() {
+            self.pages.skip_to(key);
+        }
+    }
+
+    async fn next_if(
+        &mut self,
+        is_due: impl Fn(&[u8]) -> bool,
+    ) -> Result<Option<KeyValue>, Failure> {
+        while self.page.as_slice().is_empty() && !self.pages.is_done() {
+            match self.calls.retry(async |client| self.pages.next_with(client).await).await {
+                Ok(page) => self.page = page.unwrap_or_default().kvs.into_iter(),
+                Err(Error::Rpc(RpcError::Compacted)) => self.pages.unpin(),
+                Err(error) => return Err(failure::request(&error)),
+            }
+        }
+        let is_due = self.page.as_slice().first().is_some_and(|kv| is_due(&kv.key));
+        Ok(if is_due { self.page.next() } else { None })
+    }
+}

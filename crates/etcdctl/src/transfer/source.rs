@@ -1,0 +1,125 @@
+//! The keys to transfer: those of a cluster at one revision, or those of a file.
+
+use std::collections::HashMap;
+use std::io::Read;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use retcd_api::mvccpb::KeyValue;
+use retcd_client::{Error, Get};
+use retcd_command_line::progress::{Progress, Unit};
+use retcd_command_line::{Exit, Failure};
+use retcd_key_file::{Header, Record, is_queued};
+
+use super::Entry;
+use super::calls::Calls;
+use super::spool::Sorter;
+use crate::diagnosis::Denial;
+use crate::pages::Pages;
+
+pub(super) const PAGE_KEYS_MAX: i64 = 10_000;
+const CONCURRENT_LEASES: usize = 64;
+
+/// All keys of a transfer, ready to be sorted.
+#[derive(Default)]
+pub(crate) struct Source {
+    pub(super) keys: Sorter,
+    pub(super) count: u64,
+    /// Present if the keys are all that its prefix had.
+    pub(crate) header: Option<Header>,
+    pub(crate) cluster: Option<u64>,
+    /// The longest prefix of all keys.
+    common_prefix: Option<Vec<u8>>,
+}
+
+impl Source {
+    pub(crate) fn of(header: Header) -> Self {
+        Source { cluster: header.cluster, header: Some(header), ..Source::default() }
+    }
+
+    /// `name` is the file's, for errors.
+    pub(crate) fn read(input: impl Read, name: &str) -> Result<Self, Failure> {
+        let (mut source, mut failure) = (Source::default(), None);
+        let mut progress = Progress::on_terminal("read", Unit::Of("keys"), 0);
+        let origin = retcd_key_file::read(input, &mut |record, line| {
+            progress.add(1);
+            failure = source.push(record, line).err();
+            if failure.is_some() { Err(String::new()) } else { Ok(()) }
+        });
+        failure.map_or(Ok(()), Err)?;
+        let origin =
+            origin.map_err(|it| Failure::new(Exit::InvalidInput, format!("{name}: {it}")))?;
+        Ok(Source { header: origin.header, cluster: origin.cluster, ..source })
+    }
+
+    pub(crate) fn push(&mut self, record: Record, line: u64) -> Result<(), Failure> {
+        let Record { key, value, lease, ttl } = record;
+        let common = self.common_prefix.get_or_insert_with(|| key.to_vec());
+        // The prefix becomes an argument of a printed command, which cannot contain a zero.
+        let shared = common.iter().zip(&key[..]).take_while(|(a, b)| a == b && **a != 0).count();
+        common.truncate(shared);
+        self.count += 1;
+        self.keys.push(Entry { key, value, lease, ttl, line, ..Entry::default() })
+    }
+
+    /// The prefix that `--dest-prefix` replaces, and what all keys have in common after it.
+    pub(crate) fn prefix(&self) -> (&[u8], &[u8]) {
+        match &self.header {
+            Some(header) => (&header.prefix, &[]),
+            None => (&[], self.common_prefix.as_deref().unwrap_or_default()),
+        }
+    }
+}
+
+/// Reads the keys under the header's prefix at its revision.
+pub(crate) struct Scan<'a> {
+    calls: &'a Calls,
+    pages: Pages,
+    needs_ttls: bool,
+    pub(crate) progress: Progress,
+    count: u64,
+}
+
+impl<'a> Scan<'a> {
+    pub(crate) fn new(calls: &'a Calls, header: &Header, needs_ttls: bool) -> Self {
+        let range = Get::prefix(header.prefix.clone()).at(header.revision);
+        let pages = Pages::new(calls.client(), range, PAGE_KEYS_MAX);
+        let progress = Progress::on_terminal("read", Unit::Of("keys"), 0);
+        Scan { calls, pages, needs_ttls, progress, count: 0 }
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Record>>, Error> {
+        let page = self.calls.retry(async |client| self.pages.next_with(client).await).await?;
+        let Some(page) = page else { return Ok(None) };
+        self.progress.set_total(self.count + page.count.unsigned_abs());
+        self.count += page.kvs.len() as u64;
+        self.progress.set(self.count);
+        let ttls =
+            if self.needs_ttls { ttls(self.calls, &page.kvs).await? } else { HashMap::new() };
+        let record = |KeyValue { key, value, lease, .. }| Record {
+            key,
+            value,
+            lease,
+            ttl: ttls.get(&lease).copied().unwrap_or(0),
+        };
+        Ok(Some(page.kvs.into_iter().map(record).collect()))
+    }
+}
+
+async fn ttls(calls: &Calls, kvs: &[KeyValue]) -> Result<HashMap<i64, i64>, Error> {
+    let leased = kvs.iter().filter(|kv| kv.lease != 0 && !is_queued(&kv.key, kv.lease));
+    let mut leases: Vec<i64> = leased.map(|kv| kv.lease).collect();
+    leases.sort_unstable();
+    leases.dedup();
+    let with_ttl = async |lease| Ok((lease, remaining_ttl(calls, lease).await?));
+    stream::iter(leases).map(with_ttl).buffer_unordered(CONCURRENT_LEASES).try_collect().await
+}
+
+/// In seconds; 0 if the lease has ended, or if the user may not read it.
+pub(super) async fn remaining_ttl(calls: &Calls, lease: i64) -> Result<i64, Error> {
+    match calls.retry(async |client| client.lease_time_to_live(lease, false).await).await {
+        // The last second of a lease is reported as 0, and its end as -1.
+        Ok(reply) => Ok(if reply.ttl < 0 { 0 } else { reply.ttl.max(1) }),
+        Err(error) if Denial::of(&error) == Some(Denial::NoPermission) => Ok(0),
+        Err(error) => Err(error),
+    }
+}

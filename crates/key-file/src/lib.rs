@@ -1,0 +1,55 @@
+//! Key files: the keys under a prefix as JSON lines, for `kv export` and `kv import`.
+//!
+//! ```text
+//! {"prefix":"app/","cluster":"cdf818194e3a8c32","revision":8411}
+//! {"key":"app/a","value":"1"}
+//! {"key":"app/b","value_base64":"AP8="}
+//! {"key":"app/web/1","value":"10.0.1.1:80","lease":"694d7a1c22e0f305","ttl":9}
+//! {"count":3}
+//! ```
+//!
+//! The header and the count together state that the file has every key under the prefix. The
+//! count comes last, so a file that was cut is recognized. IDs are hexadecimal strings, because
+//! many JSON tools round large numbers.
+
+mod read;
+mod text;
+mod write;
+
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+
+pub use self::read::{Error, Origin, read};
+pub use self::write::{Encoder, push_field};
+
+/// The first line of an export.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Header {
+    pub prefix: Bytes,
+    /// A snapshot does not record its cluster.
+    pub cluster: Option<u64>,
+    pub revision: i64,
+}
+
+/// A key with its value.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Record {
+    pub key: Bytes,
+    pub value: Bytes,
+    /// 0 for none.
+    pub lease: i64,
+    /// The seconds that the lease had left; 0 if it had ended, or if that is unknown.
+    pub ttl: i64,
+}
+
+/// Whether a key is in the queue of a lock or an election: its last part is the ID of its lease.
+pub fn is_queued(key: &[u8], lease: i64) -> bool {
+    lease != 0 && key.ends_with(format!("/{}", lease_text(lease)).as_bytes())
+}
+
+/// As Go's `%x` writes it.
+fn lease_text(lease: i64) -> String {
+    format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs())
+}

@@ -1,0 +1,191 @@
+//! `kv` with users, leases, limits and other clusters. `scripts/kv` has its ordinary output.
+
+use std::fmt::Write;
+use std::process::Command;
+
+use retcd_testkit::fixture::{enable_auth, etcdctl, until_keys};
+use retcd_testkit::{Member, Outcome, TIMEOUT, Tool, binary, real_etcd, server_binary};
+use serde_json::Value;
+
+fn start(flags: &[&str]) -> (Member, Tool) {
+    let member = Member::start(&server_binary(), flags);
+    let tool = etcdctl(&member.endpoint());
+    (member, tool)
+}
+
+fn on_retcd_and_etcd(test: impl Fn(&Member, &Tool)) {
+    for server in [server_binary()].into_iter().chain(real_etcd().map(|dir| dir.join("etcd"))) {
+        let member = Member::start(&server, &[]);
+        test(&member, &etcdctl(&member.endpoint()));
+    }
+}
+
+fn text(outcome: &Outcome) -> String {
+    String::from_utf8_lossy(&[&outcome.stdout[..], &outcome.stderr].concat()).into_owned()
+}
+
+#[track_caller]
+fn assert_ends(outcome: &Outcome, code: i32, part: &str) {
+    assert!(outcome.code == code && text(outcome).contains(part), "{}", text(outcome));
+}
+
+fn keys(count: usize, value_bytes: usize) -> Vec<u8> {
+    let mut lines = String::new();
+    for number in 0..count {
+        let value = "v".repeat(value_bytes);
+        writeln!(lines, r#"{{"key":"ci/{number}","value":"{value}"}}"#).unwrap();
+    }
+    lines.into_bytes()
+}
+
+fn grant(tool: &Tool) -> String {
+    tool.expect(&["lease", "grant", "600"]).split(' ').nth(1).unwrap().to_owned()
+}
+
+fn lease_of(tool: &Tool, key: &str) -> Option<String> {
+    let reply: Value = serde_json::from_str(&tool.expect(&["get", key, "-w", "json"])).unwrap();
+    reply["kvs"][0]["lease"].as_i64().map(|lease| format!("{lease:016x}"))
+}
+
+/// Runs the command that follows `label` in the output.
+fn run_printed(tool: &Tool, output: &str, label: &str, input: &[u8]) -> Outcome {
+    let line = output.lines().find(|line| line.starts_with(label)).expect(output);
+    let words = shlex::split(line.split_once(": etcdctl ").unwrap().1).unwrap();
+    let args: Vec<&str> = words.iter().map(String::as_str).chain(["--yes"]).collect();
+    tool.run_with_input(&args, input)
+}
+
+#[test]
+fn a_user_needs_only_the_prefix() {
+    on_retcd_and_etcd(|_, tool| {
+        let (root, ci) = enable_auth(tool);
+        ci.expect(&["put", "ci/a", "1"]);
+        ci.expect(&["put", "ci/leased", "1", "--lease", &grant(&ci)]);
+        let export = ci.expect(&["kv", "export", "ci/"]);
+        ci.expect(&["del", "ci/a"]);
+        let imported = ci.run_with_input(&["kv", "import", "-", "--yes"], export.as_bytes());
+        assert_ends(&imported, 0, "Done: 1 new");
+        assert_ends(&run_printed(&ci, &text(&imported), "To undo", b""), 0, "1 deleted.");
+
+        root.expect(&["role", "grant-permission", "ci", "read", "other/", "--prefix"]);
+        let copy = ["kv", "copy", "ci/", "--rev=2", "--dest-prefix=other/"];
+        assert_ends(&ci.run(&[&copy[..], &["--dry-run"]].concat()), 8, "+ other/a");
+        assert_ends(&ci.run(&copy), 1, "the user needs readwrite on the prefix 'other/'");
+        assert_ends(&ci.run(&["kv", "export", "c"]), 1, "the user needs read on the prefix 'c'");
+
+        let prompted = tool.run_with_input(&["kv", "export", "ci/", "--user=ci"], b"ci-password\n");
+        assert!(prompted.stdout.starts_with(b"{\"prefix\""), "{}", text(&prompted));
+    });
+}
+
+#[test]
+fn leases_are_kept_in_their_cluster_and_granted_in_another() {
+    on_retcd_and_etcd(|member, tool| {
+        let (live, ended) = (grant(tool), grant(tool));
+        let lock = format!("app/lock/{}", live.trim_start_matches('0'));
+        for (key, lease) in [("app/a", &live), ("app/b", &live), ("app/c", &ended), (&lock, &live)]
+        {
+            tool.expect(&["put", key, "1", "--lease", lease]);
+        }
+        tool.expect(&["lease", "revoke", &ended]);
+        tool.expect(&["del", "app/", "--prefix"]);
+        let restore = ["kv", "restore", "app/", "--rev=5", "--yes"];
+        assert_ends(&tool.run(&restore), 0, "0 new, 0 overwritten, 0 deleted, 0 equal, 4 skipped");
+        assert_ends(&tool.run(&[&restore[..], &["--leases"]].concat()), 0, "its lease has ended");
+        until_keys(tool, "app/", 2);
+        assert_eq!(lease_of(tool, "app/a"), Some(live.clone()));
+        assert_ends(&tool.run(&["history", &lock, "--restore=5"]), 1, "belonged to a lock");
+
+        let (other, there) = start(&[]);
+        let home = member.data_dir().with_file_name("home").display().to_string();
+        let tool = tool.with_env("XDG_CONFIG_HOME", &home);
+        etcdctl(&other.endpoint())
+            .with_env("XDG_CONFIG_HOME", &home)
+            .expect(&["context", "add", "there"]);
+        let copy = ["kv", "copy", "app/", "--dest-context=there", "--leases", "--rev=5", "--yes"];
+        assert_ends(&tool.run(&copy), 0, "--context there kv restore app/ --rev 1 --delete");
+        until_keys(&there, "app/", 2);
+        let granted = lease_of(&there, "app/a").unwrap();
+        assert!(granted != live && lease_of(&there, "app/b") == Some(granted));
+    });
+}
+
+#[test]
+fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
+    let (_member, tool) = start(&[]);
+    for line in ["put app/old 1", "del app/old", "put app/a 1", "put app/a 2", "del app/ --prefix"]
+    {
+        tool.expect(&line.split(' ').collect::<Vec<_>>());
+    }
+    for value in ["default", "other", "newest"] {
+        tool.expect(&["put", "app/a", value]);
+    }
+    tool.expect(&["put", "app/leased", "1", "--lease", &grant(&tool)]);
+    tool.expect(&["del", "app/leased"]);
+    let restore = ["kv", "restore", "app/", "--before-delete", "--overwrite", "--yes"];
+    assert_ends(&tool.run(&restore), 0, "Restoring revision 5, before app/a was deleted at 2");
+    assert_eq!(tool.expect(&["get", "app/", "--prefix"]), "app/a\n2\n");
+    assert_ends(&tool.run(&restore), 0, "Nothing to change.");
+
+    let dir = tempfile::tempdir().unwrap();
+    let snapshot = dir.path().join("snapshot").display().to_string();
+    tool.expect(&["snapshot", "save", &snapshot]);
+    let export = |args: &[&str]| {
+        let mut command = Command::new(binary("etcdutl"));
+        let output =
+            command.args(["kv", "export", "app/", "--from", &snapshot]).args(args).output();
+        output.map(|it| String::from_utf8([it.stdout, it.stderr].concat()).unwrap()).unwrap()
+    };
+    assert!(export(&["--before-delete"]).contains(":5}\n{\"key\":\"app/a\",\"value\":\"2\"}\n"));
+    assert!(export(&["--before-delete", "app/old"]).contains(":2}\n{\"key\":\"app/old\""));
+    assert!(export(&["--to-revision=10"]).contains("\"ttl\":600}\n{\"count\":2}\n"));
+    assert!(export(&["--to-revision=99"]).contains("has revisions 1 to 12, not 99"));
+
+    tool.expect(&["compact", "6"]);
+    assert_ends(&tool.run(&restore), 1, "etcdutl kv export app/ --from BACKUP --before-delete");
+}
+
+#[test]
+fn a_value_that_fits_no_transaction_is_a_conflict() {
+    let (_member, tool) = start(&["--max-request-bytes=10000"]);
+    let large = format!(r#"{{"key":"ci/5x","value":"{}"}}"#, "v".repeat(10_000));
+    let input = [keys(300, 100), large.into_bytes()].concat();
+    let outcome = tool.run_with_input(&["kv", "import", "-", "--yes"], &input);
+    assert_ends(&outcome, 1, "! ci/5x  (is too large for a transaction)\nDone in part: 300 new");
+    until_keys(&tool, "ci/", 300);
+}
+
+#[test]
+fn an_import_waits_at_a_rate_limit_and_is_finished_after_a_signal_or_a_quota() {
+    let (_member, tool) = start(&[]);
+    let input = keys(3000, 1);
+    tool.expect(&["limit", "set", "--prefix=ci/", "--writes=1"]);
+    let mut import = tool.spawn(&["kv", "import", "-", "--yes"]);
+    import.send_all(&input);
+    retcd_testkit::wait::until_blocking(TIMEOUT, || {
+        retcd_testkit::wait::ensure(!tool.expect(&["get", "ci/", "--prefix"]).is_empty(), "no key")
+    });
+    import.terminate();
+    assert_eq!(import.wait(TIMEOUT).code(), Some(5), "{}", import.last_lines(5));
+
+    tool.expect(&["limit", "set", "--prefix=ci/", "--writes=100000", "--keys=2900"]);
+    let stopped =
+        run_printed(&tool, &String::from_utf8_lossy(&import.stdout()), "To finish", &input);
+    assert_ends(&stopped, 1, "Stopped after at least");
+    tool.expect(&["limit", "remove", "--prefix=ci/"]);
+    assert_ends(&run_printed(&tool, &text(&stopped), "To finish", &input), 0, "Done:");
+    until_keys(&tool, "ci/", 3000);
+}
+
+#[test]
+fn a_file_beyond_the_memory_is_checked_before_the_first_write() {
+    let (_member, tool) = start(&[]);
+    let input = keys(40, 500_000);
+    let repeated = [&input[..], &keys(1, 1)].concat();
+    let import = |input: &[u8]| tool.run_with_input(&["kv", "import", "-", "--yes"], input);
+    assert_ends(&import(&repeated), 3, "line 41: the key ci/0 is also on line 1");
+    assert_ends(&import(&input[..input.len() - 9]), 3, "stdin: line 40: the file ends");
+    until_keys(&tool, "ci/", 0);
+    assert_ends(&import(&input), 0, "Done: 40 new");
+    assert_ends(&import(&input), 0, "40 equal");
+}
