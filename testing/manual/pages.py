@@ -67,6 +67,7 @@ PAGES = [
     COORDINATION := Page("docs/develop/coordination.md"),
     CURL := Page("docs/develop/curl.md"),
     INSPECTING := Page("docs/operate/inspecting-keys.md"),
+    PREFIXES := Page("docs/operate/prefixes.md"),
     CONTEXTS := Page("docs/operate/contexts.md"),
     GATEWAY := Page("docs/deploy/gateway-clients.md"),
     BOOTSTRAP := Page("docs/deploy/bootstrap.md"),

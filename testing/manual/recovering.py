@@ -10,19 +10,22 @@ from pages import ENCRYPTION, RECOVERY, VARIANTS
 
 def recovery(lab: Lab) -> None:
     deploy(lab)
+
+    def assert_is_back() -> None:
+        assert lab.acknowledged | {"app/greeting"} <= set(lab.ask("m2", "get --prefix app/").split())
+
+    restore_prefix, restore_key = RECOVERY.under("Deleted")
     lab.ask("m1", "del app/greeting")
-    lab.follow(RECOVERY.under("Deleted"), REVISION=str(revision(lab)))
-    assert lab.ask("m2", "del app/greeting --prev-kv") == "1\napp/greeting\nhello\n"
-    lab.ask("m1", "del --prefix app/data/")
+    lab.follow([restore_key], REVISION=str(revision(lab)))
+    assert lab.ask("m2", "get app/greeting") == "app/greeting\nhello\n"
+    lab.ask("m1", "del --prefix app/")
+    lab.follow([restore_prefix])
+    assert_is_back()
+    lab.ask("m1", "del --prefix app/")
     lab.ask("m1", f"compact {revision(lab)}")
     wait_for_backup(lab)
-    start, copy_key, copy_prefix, stop = RECOVERY.under("Point-in-time")
-    lab.follow([start, copy_key])
-    assert lab.ask("m2", "get app/greeting") == "app/greeting\nhello\n"
-    lab["m1"].type(f"( ({copy_prefix.commands}) & )")
-    wait_until("the prefix is back", lambda: lab.acknowledged <= set(lab.ask("m2", "get --prefix app/data/").split()))
-    lab["m1"].type("pkill --exact etcdctl")
-    lab.follow([stop])
+    lab.follow(RECOVERY.under("Point-in-time"))
+    assert_is_back()
 
     with lab.writing():
         lab.destroy("m3")
