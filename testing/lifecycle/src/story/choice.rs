@@ -102,6 +102,7 @@ words! {
         Recover = "recover",
         RotateKeys = "rotate-keys",
         Console = "console",
+        RestorePrefix = "restore-prefix",
         Defragment = "defragment",
         Compact = "compact",
         SetLimit = "set-limit",

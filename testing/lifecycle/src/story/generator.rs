@@ -302,7 +302,7 @@ impl Generator {
         let defragment: Draw = |it| Step::Defragment { host: it.host() };
         let mut operations = vec![add, add, add, remove, remove, migrate, migrate];
         operations.extend([recover, recover, defragment, defragment, Self::write, Self::requests]);
-        operations.extend([console, console]);
+        operations.extend([console, |it| Step::RestorePrefix { host: it.host() }]);
         operations.push(|it| Step::Replace { host: it.host() });
         operations.push(|it| Step::MoveLeader { host: it.host() });
         operations.push(|it| Step::Restore { from: Source::Snapshot, onto: it.target() });

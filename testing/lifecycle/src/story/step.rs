@@ -81,6 +81,8 @@ steps! {
     Defragment = "defragment" { host: Pick },
     /// Opens `etcdctl console` with one member as its endpoint.
     Console = "console" { host: Pick },
+    /// Deletes a key beside a lock, and brings it back with the `kv` commands, through a context.
+    RestorePrefix = "restore-prefix" { host: Pick },
     Compact = "compact" {},
     /// Sets a limit, and lets a client try to exceed it.
     SetLimit = "set-limit" { of: Limit },

@@ -10,6 +10,7 @@ mod membership;
 mod migration;
 mod operator;
 mod pods;
+mod prefixes;
 mod recovery;
 mod restores;
 mod setup;
@@ -53,6 +54,7 @@ impl Run {
             Step::RotateKeys {} => self.rotate_keys().await,
             Step::Defragment { host } => self.defragment(host).await,
             Step::Console { host } => self.open_console(host).await,
+            Step::RestorePrefix { host } => self.restore_prefix(host).await,
             Step::Compact {} => {
                 self.make_writable().await?;
                 self.until(PATIENCE, Run::compact).await

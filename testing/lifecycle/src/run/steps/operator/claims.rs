@@ -43,12 +43,17 @@ impl Run {
     pub(super) async fn collect_claims(&self, incident: &Incident) -> Outcome<Vec<Claim>> {
         let mut health = self.operator_command(incident, &["endpoint", "health", "--cluster"]);
         let mut top = self.operator_command(incident, &["top", "--count", "1"]);
+        let mut status = self.operator_command(incident, &["status", "-w", "json"]);
         let mut console = self.operator_command(incident, &["console"]);
         let console = tokio::task::spawn_blocking(move || {
             verdict_of(&Console::start(&mut console)?.call("inspection/health", &json!({}))?)
         });
-        let (health, top) = tokio::join!(self.command(&mut health), self.command(&mut top));
-        let (health, top) = (health?, top?);
+        let (health, top, status) = tokio::join!(
+            self.command(&mut health),
+            self.command(&mut top),
+            self.command(&mut status)
+        );
+        let (health, top, status) = (health?, top?, status?);
         let may_restart = health.is_success
             && health.stdout.matches("is healthy").count() > 1
             && !health.stderr.contains("unknown")
@@ -59,6 +64,11 @@ impl Run {
             Claim { tool: "`endpoint health --cluster`", spare: may_restart.into(), may_restart },
             Claim { tool: "`top`", spare, may_restart: false },
         ];
+        let status: Value = serde_json::from_str(&status.stdout).unwrap_or_default();
+        match serde_json::from_value::<Verdict>(status["verdict"].clone()) {
+            Ok(verdict) => claims.push(verdict.claim("`status`")),
+            Err(error) => self.log(format_args!("`status` has no verdict: {error}")),
+        }
         match console.await.expect("the thread does not panic") {
             Ok(verdict) => claims.push(verdict.claim("the console")),
             Err(error) => self.log(format_args!("the console has no verdict: {error}")),
