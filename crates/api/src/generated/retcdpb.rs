@@ -382,7 +382,9 @@ pub struct Lock {
     /// The beginning that the keys share, without the separator behind it.
     #[prost(bytes = "bytes", tag = "1")]
     pub name: ::prost::bytes::Bytes,
-    /// Who has it, and then those who wait, in their order. Only the first has its value, cut after 256 bytes.
+    /// The holder, and then the waiters in their order. Only the first has its value, cut after 256
+    /// bytes. The holder is the oldest key under the name. If that key is not the name, a slash and
+    /// the ID of its lease, it blocks the lock: it has no lease, say, or belongs to a nested lock.
     #[prost(message, repeated, tag = "2")]
     pub claims: ::prost::alloc::vec::Vec<super::mvccpb::KeyValue>,
     /// When and by whom the first of the keys was created.

@@ -540,7 +540,9 @@ impl goldenscript::Runner for Runner {
                 let request = LocksRequest { prefix, limit: *limit };
                 let answer = self.member.reader().locks(&request).map_err(read_refusal)?;
                 for lock in answer.locks {
-                    let claim = |kv: &KeyValue| format!("{:x} {}", kv.lease, text(&kv.value));
+                    let claim = |kv: &KeyValue| {
+                        format!("{} {}", text(&kv.key[lock.name.len() + 1..]), text(&kv.value))
+                    };
                     let claims: Vec<_> = lock.claims.iter().map(claim).collect();
                     let [asked, since] =
                         [lock.holder, lock.since].map(|it| it.map(|it| it.revision));
