@@ -9,9 +9,9 @@ use std::io::Write;
 
 use bytes::Bytes;
 use http::header::{
-    ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
-    ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH, LOCATION, REFERRER_POLICY, VARY,
-    X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+    ACCEPT, ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY,
+    CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH, LOCATION,
+    REFERRER_POLICY, USER_AGENT, VARY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use http::{Method, Request, Response, StatusCode};
 pub use retcd_config::console::{Mode, Settings};
@@ -36,9 +36,13 @@ struct Ready {
     tag: HeaderValue,
 }
 
-/// Answers requests below `/console`. `None` for other paths, and while there is no console.
+/// Answers requests under `/console`, and redirects a browser from `/`. `None` for other requests,
+/// and while there is no console.
 pub fn answer<B>(request: &Request<B>, settings: &Settings) -> Option<Response<Bytes>> {
-    let rest = request.uri().path().strip_prefix("/console")?;
+    let path = request.uri().path();
+    // The port of `etcdctl console` has no clients that expect etcd's 404.
+    let is_redirected_root = path == "/" && (settings.is_etcdctl || is_navigation(request));
+    let rest = if is_redirected_root { "" } else { path.strip_prefix("/console")? };
     if settings.mode == Mode::Off || !(rest.is_empty() || rest.starts_with('/')) {
         return None;
     }
@@ -47,7 +51,10 @@ pub fn answer<B>(request: &Request<B>, settings: &Settings) -> Option<Response<B
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         response
     } else if rest.is_empty() {
-        let mut response = plain(StatusCode::MOVED_PERMANENTLY, "");
+        // A browser remembers a permanent redirect, even after the console is turned off.
+        let status =
+            if is_redirected_root { StatusCode::FOUND } else { StatusCode::MOVED_PERMANENTLY };
+        let mut response = plain(status, "");
         response.headers_mut().insert(LOCATION, HeaderValue::from_static("/console/"));
         response
     } else {
@@ -67,6 +74,15 @@ pub fn answer<B>(request: &Request<B>, settings: &Settings) -> Option<Response<B
         headers.insert(name, HeaderValue::from_static(value));
     }
     Some(response)
+}
+
+/// Whether a browser opens a page. Java's `HttpURLConnection` also asks for HTML by default.
+fn is_navigation<B>(request: &Request<B>) -> bool {
+    let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
+    let first_type = header(ACCEPT).and_then(|types| types.split(',').next());
+    request.method() == Method::GET
+        && first_type.is_some_and(|name| name.trim() == "text/html")
+        && !header(USER_AGENT).is_some_and(|agent| agent.contains("Java/"))
 }
 
 fn policy(settings: &Settings) -> HeaderValue {
@@ -221,6 +237,20 @@ mod tests {
         assert_eq!((again.status(), again.body().len()), (StatusCode::NOT_MODIFIED, 0));
         let other = get("/console/", Mode::Read, &[(IF_NONE_MATCH, tag)]).unwrap();
         assert_eq!(other.status(), StatusCode::OK);
+    }
+
+    #[test]
+    fn only_a_browser_is_redirected_from_the_root() {
+        let html = || (ACCEPT, "text/html,application/xhtml+xml,*/*;q=0.8");
+        let redirect = get("/", Mode::Read, &[html()]).unwrap();
+        assert_eq!(redirect.status(), StatusCode::FOUND);
+        assert_eq!(redirect.headers()[LOCATION], "/console/");
+        assert!(get("/", Mode::Off, &[html()]).is_none());
+        assert!(get("/other", Mode::Read, &[html()]).is_none());
+        assert!(get("/", Mode::Read, &[html(), (USER_AGENT, "Java/17.0.2")]).is_none());
+        for types in ["*/*", "application/json, text/html", "text/html;q=0"] {
+            assert!(get("/", Mode::Read, &[(ACCEPT, types)]).is_none(), "{types}");
+        }
     }
 
     #[test]

@@ -64,7 +64,7 @@ routes! {
     OpenApi: GET "/openapi.json" Anyone Probe [];
     Vars: GET "/debug/vars" Anyone Probe [];
     Profiles: GET "/debug/pprof/*" Anyone Probe [];
-    Console: GET "/console/*" "/console" Anyone Probe [];
+    Console: GET "/console/*" "/console" "/" Anyone Probe [];
 }
 
 impl AdminRoute {

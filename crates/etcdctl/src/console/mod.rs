@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, HeaderValue, LOCATION};
+use http::header::{CACHE_CONTROL, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use retcd_api::error::Code;
 use retcd_console::{Label, Mode};
@@ -129,8 +129,9 @@ impl Console {
         if let Err(reason) = access::check_origin(request.headers()) {
             return refusal(StatusCode::FORBIDDEN, Code::PermissionDenied, reason);
         }
+        // The files are public: they show only the cluster's name and color.
         if request.method() != Method::POST
-            && let Some(page) = self.page(&request)
+            && let Some(page) = retcd_console::answer(&request, &self.settings)
         {
             return page.map(Body::Plain);
         }
@@ -149,16 +150,6 @@ impl Console {
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         http_response::forbid_sniffing(response.headers_mut());
         response
-    }
-
-    /// The files of the console. They are public: they show only the cluster's name and color.
-    fn page<B>(&self, request: &Request<B>) -> Option<Response<Bytes>> {
-        if request.uri().path() != "/" {
-            return retcd_console::answer(request, &self.settings);
-        }
-        let mut redirect = http_response::error(StatusCode::FOUND, "/console/");
-        redirect.headers_mut().insert(LOCATION, HeaderValue::from_static("/console/"));
-        Some(redirect)
     }
 
     fn open_session<B>(&self, request: &Request<B>) -> Response<Body> {

@@ -8,6 +8,7 @@ mod auth_file;
 mod bad_input;
 mod cluster;
 mod consistent_lists;
+mod console_redirect;
 mod corruption;
 mod database_files;
 mod discovery;
