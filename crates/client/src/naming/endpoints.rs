@@ -63,7 +63,7 @@ impl Endpoint {
     }
 
     /// Reads a stored value, which may lack fields. `None` for values that are something else.
-    fn decode(value: &[u8]) -> Option<Self> {
+    pub fn decode(value: &[u8]) -> Option<Self> {
         let Value::Object(mut fields) = serde_json::from_slice(value).ok()? else { return None };
         let mut field = |name: &str| {
             fields.remove(name).or_else(|| fields.remove(&name.to_lowercase())).unwrap_or_default()

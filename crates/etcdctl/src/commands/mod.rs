@@ -23,6 +23,7 @@ mod kv;
 mod lease;
 pub(crate) mod limit;
 mod lock;
+mod locks;
 mod make_mirror;
 mod member;
 mod member_list;
@@ -30,6 +31,7 @@ mod move_leader;
 mod options;
 mod put;
 mod role;
+mod services;
 mod snapshot;
 mod status;
 mod top;
@@ -91,6 +93,8 @@ pub(crate) static ROOT: Command = Command {
         history::COMMAND,
         kv::COMMAND,
         limit::COMMAND,
+        locks::COMMAND,
+        services::COMMAND,
         status::COMMAND,
         top::COMMAND,
         tree::COMMAND,

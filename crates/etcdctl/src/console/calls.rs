@@ -15,6 +15,7 @@ use retcd_http_server::grpc::MessageReader;
 use super::cluster::{Cluster, no_answer};
 use super::etcd_keys;
 use super::link::Link;
+use super::locks::{self, Budget};
 use crate::diagnosis::cause;
 use crate::overview::is_unimplemented;
 
@@ -191,6 +192,10 @@ async fn call(
     request: &Bytes,
     is_retcd: bool,
 ) -> Result<Bytes, Error> {
+    if method == "/retcdpb.Inspection/Locks" {
+        let request = decode(request.clone()).map_err(Error::Rpc)?;
+        return Ok(encode(&locks::list(client, request, Budget::PAGE).await?));
+    }
     let error = match client.call_encoded(method, request, false).await {
         Err(error) if is_unimplemented(&error) => error,
         answer => return answer,

@@ -175,6 +175,6 @@ pub(super) async fn history(
     Ok(response)
 }
 
-fn limit(requested: i64, default: usize) -> usize {
+pub(super) fn limit(requested: i64, default: usize) -> usize {
     usize::try_from(requested).ok().filter(|limit| *limit > 0).unwrap_or(default).min(10_000)
 }

@@ -4,7 +4,8 @@
 //!   browser ──► access.rs ──► calls.rs ──► cluster.rs ──► link.rs ──► members
 //!               Host, Origin, allowed      chooses a      one endpoint
 //!               token         methods      member
-//!                                └──► etcd_keys.rs   the Keys page from etcd's API
+//!                                ├──► etcd_keys.rs   the Keys page from etcd's API
+//!                                └──► locks.rs       locks from a member of any kind
 //! ```
 //!
 //! Members are called over gRPC, so a certificate's common name is a user, and no member needs a console or a JSON gateway.
@@ -14,6 +15,7 @@ mod calls;
 mod cluster;
 mod etcd_keys;
 mod link;
+pub(crate) mod locks;
 mod overview_page;
 
 use std::io::Write;

@@ -1,7 +1,7 @@
 //! etcdctl on a terminal: line editor, prompts, `top`.
 #![cfg(target_os = "linux")]
 
-mod pty;
+pub(super) mod pty;
 
 use pty::{TIMEOUT, Terminal};
 use retcd_testkit::fixture::until_keys;

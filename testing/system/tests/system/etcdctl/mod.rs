@@ -4,6 +4,7 @@ mod causes;
 mod completion;
 mod console;
 mod contexts;
+mod coordination;
 mod declared;
 mod discovery;
 mod doctor;
