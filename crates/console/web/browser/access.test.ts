@@ -62,7 +62,7 @@ describe('with authentication', () => {
     expect(await button(page, 'Edit').count()).toBe(0);
     await visit(page, 'keys?key=vault/color');
     await visible(page, 'Permission denied.');
-    const pages = { Watch: 'You may read shared/', Space: 'You may read app/', Leases: 'There are no locks or elections that you may read', Access: 'read the prefix shared/', Load: 'Backend commits' };
+    const pages = { Watch: 'You may read shared/', Space: 'You may read app/', Coordination: 'There are no locks or elections that you may read', Access: 'read the prefix shared/', Load: 'Backend commits' };
     for (const [name, text] of Object.entries(pages)) {
       await go(page, name);
       await visible(page, text);

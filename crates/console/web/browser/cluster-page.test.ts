@@ -77,7 +77,7 @@ test('with two of three members dead, a user learns who is missing and what to d
 
   await go(page, 'Space');
   await row(page, 'app/color').waitFor();
-  await go(page, 'Leases');
+  await go(page, 'Coordination');
   await visible(page, 'There are no locks or elections.');
   await visible(page, 'Listing leases needs a leader, and this member has none.');
   await go(page, 'Access');

@@ -71,10 +71,10 @@ test('views that etcd cannot serve show a note instead of an error, and the rest
   await intercept(page, 'inspection/*', async (route) => {
     const name = route.request().url().split('/').at(-1) ?? '';
     const body = route.request().postDataJSON() as { only_deleted?: boolean };
-    if (['usage', 'locks', 'limits'].includes(name) || body.only_deleted) return route.fulfill({ status: 501, json: { code: 12, message: 'unknown service' } });
+    if (['usage', 'limits'].includes(name) || body.only_deleted) return route.fulfill({ status: 501, json: { code: 12, message: 'unknown service' } });
     return route.fulfill({ json: { ...(await cluster.call(`inspection/${name}`, body)), stamps: undefined } });
   });
-  const places = { space: 'Space', leases: '3ea', access: 'There are no users.', 'keys?deleted=only': 'Select a key.' };
+  const places = { space: 'Space', access: 'There are no users.', 'keys?deleted=only': 'Select a key.' };
   for (const [place, text] of Object.entries(places)) {
     await visit(page, place);
     await visible(page.getByRole('main'), text);

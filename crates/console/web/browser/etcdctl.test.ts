@@ -73,9 +73,11 @@ async function tour(page: Page, name: string, hasRetcd: boolean): Promise<void> 
   await visible(page, hasRetcd ? 'config/' : NEEDS_RETCD);
   await audit(page, `${name}-space`);
 
-  await go(page, 'Leases');
+  await go(page, 'Coordination');
   await row(region(page, 'Leases'), '3e9').waitFor();
-  await visible(page, hasRetcd ? 'leases 3ea, 3eb' : NEEDS_RETCD);
+  await row(page, /leader\/scheduler.*east.*lease 3e9/).waitFor();
+  await button(page, 'leader/scheduler').click();
+  await row(region(page, 'Queue of'), /waits.*3eb/).waitFor();
   await audit(page, `${name}-leases`);
 
   await go(page, 'Access');

@@ -1,4 +1,4 @@
-// The pages Watch, Space, Leases and Load, and what all pages have in common.
+// The pages Watch, Space, Coordination and Load, and what all pages have in common.
 
 import type { Locator } from 'playwright-core';
 import { expect } from 'vitest';
@@ -78,8 +78,8 @@ test('locks and elections show who holds them, since when, and who waits', async
   const page = await open(cluster, 'leases');
   const election = page.getByRole('region', { name: 'Locks and elections' }).getByRole('row').filter({ hasText: 'leader/scheduler' });
   const since = async () => Date.parse((await election.locator('time').getAttribute('datetime')) ?? '');
-  await election.filter({ hasText: /east, address 127\.0\.0\.1\s*lease 3e9.*for \d.*revision \d+.*leases 3ea, 3eb/ }).waitFor();
-  await row(page, /locks\/backup.*address 127\.0\.0\.1\s*lease 3ea.*lease 3eb/).waitFor();
+  await election.filter({ hasText: /east, address 127\.0\.0\.1\s*lease 3e9\d.* s\s*since.*min\s*2$/ }).waitFor();
+  await row(page, /locks\/backup.*address 127\.0\.0\.1\s*lease 3ea.*min\s*1$/).waitFor();
   const first = await since();
   await audit(page, 'leases');
   await button(row(page, /^3e9/), 'Revoke').click();
@@ -168,7 +168,7 @@ test('destructive actions in rows appear on hover, on focus and on touch screens
   await expect.poll(() => opacity(remove)).toBe('1');
   expect(await opacity(button(page, 'Delete prefix config/'))).toBe('0');
 
-  await go(page, 'Leases');
+  await go(page, 'Coordination');
   await row(page, 'locks/backup').locator('time').waitFor();
   const lease = row(page, /^3ea/);
   await expectShownOnHover(lease, button(lease, 'Revoke'));

@@ -174,6 +174,7 @@ export interface Alarm {
 
 export interface Lock {
   name: Base64;
+  /** The oldest key under the name, and then the waiters. */
   claims?: KeyValue[];
   /** Who has created the key of the owner, and when. */
   holder?: Stamp;

@@ -14,7 +14,7 @@ export const PAGES = {
   keys: { title: 'Keys', load: async () => (await import('./keys/keys')).Keys },
   watch: { title: 'Watch', load: async () => (await import('./watch')).Watch },
   space: { title: 'Space', load: async () => (await import('./space')).Space },
-  leases: { title: 'Leases', load: async () => (await import('./leases')).Leases },
+  leases: { title: 'Coordination', load: async () => (await import('./coordination/coordination')).Coordination },
   access: { title: 'Access', load: async () => (await import('./access/access')).Access },
 } satisfies Record<string, { title: string; load: () => Promise<Content> }>;
 

@@ -1,19 +1,20 @@
-// Leases with the time that is left, and the locks and elections that are held under them.
+// Leases with their remaining TTL and their keys.
 
+import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
-import { keyText } from '../api/bytes';
-import { call, callBounded } from '../api/client';
-import { useRead } from '../api/hooks';
-import { useNeedsLeader } from '../api/leader';
-import { hex, number, type Reply, type TimeToLive } from '../api/messages';
-import { useMayWrite } from '../api/rights';
-import { linkTo } from '../location';
-import { Question } from '../parts/dialog';
-import { KeyName } from '../parts/name';
-import { Nothing, Problem } from '../parts/notes';
-import { Table } from '../parts/table';
-import { count, duration, things } from '../parts/text';
-import { Locks } from './locks';
+import { keyText } from '../../api/bytes';
+import { call, callBounded } from '../../api/client';
+import { useRead } from '../../api/hooks';
+import { useNeedsLeader } from '../../api/leader';
+import { hex, number, type Reply, type TimeToLive } from '../../api/messages';
+import { useMayWrite } from '../../api/rights';
+import { linkTo } from '../../location';
+import { Question } from '../../parts/dialog';
+import { KeyName } from '../../parts/name';
+import { Nothing, Problem } from '../../parts/notes';
+import { Table } from '../../parts/table';
+import { count, duration, things } from '../../parts/text';
+import { remaining } from './owners';
 
 const PAGE = 50;
 const INTERVAL_MS = 3000;
@@ -22,20 +23,7 @@ const RESPONSE_LENGTH_MAX = 1 << 20;
 
 type Lease = TimeToLive & { error?: Error; hasUnlistedKeys?: boolean };
 
-export function Leases({ query }: { query: URLSearchParams }) {
-  const prefix = query.get('prefix') ?? '';
-  return (
-    <>
-      <div class="title">
-        <h1>Leases</h1>
-      </div>
-      <Locks prefix={prefix} />
-      <LeaseList />
-    </>
-  );
-}
-
-function LeaseList() {
+export function Leases(): JSX.Element {
   const [shown, setShown] = useState(PAGE);
   const mayWrite = useMayWrite();
   const leaderGuard = useNeedsLeader();
@@ -79,7 +67,7 @@ function LeaseList() {
           {data.leases.map((lease) => (
             <tr key={lease.ID}>
               <th scope="row" class="lease-id">{hex(lease.ID)}</th>
-              <td data-label="Remaining TTL" class="number">{lease.error ? '' : number(lease.TTL) < 0 ? 'expired' : duration(number(lease.TTL))}</td>
+              <td data-label="Remaining TTL" class="number">{lease.error ? '' : remaining(lease)}</td>
               <td data-label="Granted TTL" class="number">{lease.grantedTTL && duration(number(lease.grantedTTL))}</td>
               <td data-label="Keys" class="wide">
                 {lease.error && <span class="dim">{lease.error.message}</span>}
