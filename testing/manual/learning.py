@@ -10,7 +10,7 @@ from pathlib import Path
 import transcript
 from hosts import Host, wait_until
 from lab import Lab
-from pages import AUTH, CONFIGURATION, CONTEXTS, COORDINATION, CURL, FIRST_STEPS, GUIDE, INSPECTING, PREFIXES, README, REPOSITORY
+from pages import AUTH, CONFIGURATION, CONTEXTS, COORDINATION, CURL, FIRST_STEPS, GUIDE, INSPECTING, LOCKS, PREFIXES, README, REPOSITORY
 
 PROGRAMS = Path(os.environ["PROGRAMS"])
 FAKE_CARGO = """
@@ -47,7 +47,7 @@ def guide(lab: Lab) -> None:
     host = lab.workstation
     start, prepare = (block.commands for block in FIRST_STEPS.under("First steps"))
     host.type(prepare)
-    for page in FIRST_STEPS, GUIDE, COORDINATION, CURL, INSPECTING, PREFIXES, CONTEXTS:
+    for page in FIRST_STEPS, GUIDE, COORDINATION, CURL, INSPECTING, LOCKS, PREFIXES, CONTEXTS:
         print(f"  {page.path}", flush=True)
         with member(host, start):
             transcript.follow(host, page.under("", language="console"))

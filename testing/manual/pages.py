@@ -69,6 +69,7 @@ PAGES = [
     INSPECTING := Page("docs/operate/inspecting-keys.md"),
     PREFIXES := Page("docs/operate/prefixes.md"),
     CONTEXTS := Page("docs/operate/contexts.md"),
+    LOCKS := Page("docs/operate/locks-and-services.md"),
     GATEWAY := Page("docs/deploy/gateway-clients.md"),
     BOOTSTRAP := Page("docs/deploy/bootstrap.md"),
     GROW := Page("docs/deploy/grow.md"),
