@@ -103,6 +103,18 @@ test('a deleted key is found, tells who deleted it, and is restored unless it ha
   expect(await cluster.get('team/gone/key')).toBe('one');
 });
 
+test('the deleted key of a lock is not restored', async ({ open }) => {
+  await cluster.call('lease/grant', { ID: 0x7e57, TTL: 600 });
+  await cluster.call('kv/put', { key: btoa('jobs/released/7e57'), lease: 0x7e57 });
+  await cluster.call('lease/revoke', { ID: 0x7e57 });
+  const page = await open(cluster, 'keys');
+  await page.getByRole('searchbox').fill('released');
+  await page.getByRole('link', { name: /7e57 deleted/ }).click();
+  await button(page, 'Restore').click();
+  await visible(dialog(page), 'This key belonged to a lock or an election');
+  expect(await button(dialog(page), 'Restore').isDisabled()).toBe(true);
+});
+
 test('a prefix is deleted only after it was typed, and only as it was seen', async ({ open }) => {
   await cluster.putAll(numbered('old/', 20));
   const page = await open(cluster, 'keys');

@@ -5,7 +5,7 @@ import { Question } from '../../parts/dialog';
 import { Differences } from '../../parts/differences';
 import { KeyName } from '../../parts/name';
 import type { Secrets } from '../../parts/secrets';
-import { CHANGED, putUnchanged } from './writes';
+import { CHANGED, isQueued, putUnchanged } from './writes';
 
 interface Props {
   version: KeyValue;
@@ -17,10 +17,15 @@ interface Props {
 }
 
 export function Restore({ version, current, secrets, onDone, onClose }: Props) {
+  const wouldBlockLock = !current.mod_revision && isQueued(version);
+  const leaseNote = wouldBlockLock
+    ? 'This key belonged to a lock or an election, which it would block without its lease. It cannot be restored.'
+    : 'This version had a lease. It is restored without one, and will not expire.';
   return (
     <Question
       title={`Restore the value of revision ${version.mod_revision}?`}
       action="Restore"
+      isReady={!wouldBlockLock}
       onConfirm={async () => {
         if (await putUnchanged(current, version.value ?? '')) throw new Error(CHANGED);
         onDone();
@@ -29,7 +34,7 @@ export function Restore({ version, current, secrets, onDone, onClose }: Props) {
     >
       <KeyName name={current.key} />
       <Differences name={current.key} before={current.value} after={version.value} secrets={secrets} />
-      {current.lease ? <p>The key keeps its current lease.</p> : version.lease && <p>This version had a lease. It is restored without one, and will not expire.</p>}
+      {current.lease ? <p>The key keeps its current lease.</p> : version.lease && <p>{leaseNote}</p>}
     </Question>
   );
 }

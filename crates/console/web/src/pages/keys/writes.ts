@@ -26,3 +26,6 @@ export async function deleteUnchanged(seen: Seen): Promise<void> {
   const reply = await call<Txn>('kv/txn', { compare: isUnchanged(seen), success: [{ request_delete_range: { key: seen.key } }] });
   if (!reply.succeeded) throw new Error(CHANGED);
 }
+
+/** Whether a version was in the queue of a lock or an election: its key ends with the ID of its lease. */
+export const isQueued = ({ key, lease }: Seen): boolean => lease !== undefined && atob(key).endsWith(`/${BigInt(lease).toString(16)}`);
