@@ -49,7 +49,7 @@ pub fn is_queued(key: &[u8], lease: i64) -> bool {
     lease != 0 && key.ends_with(format!("/{}", lease_text(lease)).as_bytes())
 }
 
-/// As Go's `%x` writes it.
-fn lease_text(lease: i64) -> String {
+/// A lease ID as Go writes it into a key, and as `lease revoke` reads it.
+pub fn lease_text(lease: i64) -> String {
     format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs())
 }

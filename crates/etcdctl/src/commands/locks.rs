@@ -7,10 +7,11 @@ use retcd_api::retcdpb::{Lock, LocksRequest};
 use retcd_client::Error;
 use retcd_command_line::{Action, Command, EXTRA, Failure, Invocation};
 use retcd_go_format::json::{array, object};
+use retcd_key_file::lease_text;
 
 use self::report::{Report, json_bytes, json_owner, or_unknown, ttl};
 use self::source::{Owner, Source, read_permitted};
-use crate::console::locks::{self, VALUE_BYTES, is_claim, lease_text};
+use crate::console::locks::{self, VALUE_BYTES, is_claim};
 use crate::print::{Format, printable};
 
 /// The most that `Inspection.Locks` returns.

@@ -12,6 +12,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use retcd_api::mvccpb::KeyValue;
 use retcd_api::retcdpb::{HistoryRequest, Lock, LocksRequest, LocksResponse, Stamp};
 use retcd_client::{Client, Error, Get};
+use retcd_key_file::lease_text;
 
 use super::etcd_keys::limit;
 use crate::overview::is_unimplemented;
@@ -67,11 +68,6 @@ pub(crate) async fn list(
 /// False for a key that only blocks the lock.
 pub(crate) fn is_claim(lock: &Lock, kv: &KeyValue) -> bool {
     claimed_name(kv) == Some(&lock.name[..])
-}
-
-/// A lease ID as Go writes it into a key, and as `lease revoke` reads it.
-pub(crate) fn lease_text(lease: i64) -> String {
-    format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs())
 }
 
 /// When and by whom a key was created. `None` on etcd, and if that version is compacted.

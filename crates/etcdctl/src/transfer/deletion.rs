@@ -10,12 +10,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use retcd_api::mvccpb::event::EventType;
 use retcd_api::retcdpb::{HistoryRequest, SearchRequest, Stamp};
-use retcd_client::{Code, Error};
+use retcd_client::Error;
 use retcd_command_line::progress::{Progress, Unit};
 
 use super::calls::Calls;
 use super::source::PAGE_KEYS_MAX;
 use crate::failure;
+use crate::overview::is_unimplemented;
 use crate::session::Session;
 
 const CONCURRENT_KEYS: usize = 32;
@@ -44,10 +45,6 @@ pub(crate) async fn find(session: &Session, prefix: &[u8]) -> Result<Option<Dele
         }
     }
     Err(refusal.unwrap_or(Error::NoEndpoints))
-}
-
-pub(crate) fn is_unimplemented(error: &Error) -> bool {
-    error.rpc().is_some_and(|error| error.code() == Code::Unimplemented)
 }
 
 async fn search(calls: &Calls, prefix: &[u8]) -> Result<Option<Deletion>, Error> {

@@ -6,14 +6,14 @@ use retcd_api::retcdpb::Stamp;
 use retcd_client::{Error, RpcError};
 use retcd_command_line::{Failure, Invocation, is_terminal, window};
 use retcd_go_format::json::Fields;
+use retcd_key_file::lease_text;
 use unicode_width::UnicodeWidthStr;
 
 use super::source::{Owner, SCANNED_KEYS_MAX, Source, Ttl};
 use crate::columns::{cut, wrap};
-use crate::console::locks::lease_text;
 use crate::failure;
 use crate::print::color::{self, Style};
-use crate::print::{Batched, Format, escape, printable, write_out};
+use crate::print::{Batched, escape, printable, write_out};
 use crate::session::Session;
 
 /// Spaces between two columns.
@@ -32,9 +32,7 @@ pub(crate) fn open(invocation: &Invocation) -> Result<(Session, &[u8]), Failure>
         }
     };
     let session = Session::open(invocation)?;
-    if session.printer.format != Format::Json {
-        session.printer.simple_only()?;
-    }
+    session.printer.simple_or_json()?;
     Ok((session, prefix))
 }
 
