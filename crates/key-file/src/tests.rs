@@ -23,7 +23,9 @@ fn parse(input: impl AsRef<[u8]>) -> Result<(Origin, Vec<Record>), String> {
 fn encode(header: &Header, records: &[Record]) -> String {
     let mut encoder = Encoder::new(header);
     let first = encoder.take();
-    records.iter().for_each(|record| encoder.push(record));
+    for record in records {
+        encoder.push(record);
+    }
     first + &encoder.finish()
 }
 

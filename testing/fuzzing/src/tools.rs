@@ -114,7 +114,9 @@ pub(crate) fn key_file(input: &[u8]) -> bool {
     };
     let Ok(records) = read(input) else { return false };
     let mut encoder = Encoder::new(&Header { prefix: "".into(), cluster: None, revision: 1 });
-    records.iter().for_each(|record| encoder.push(record));
+    for record in &records {
+        encoder.push(record);
+    }
     assert_eq!(read(encoder.finish().as_bytes()), Ok(records));
     true
 }

@@ -101,7 +101,9 @@ fn export(invocation: &Invocation) -> Result<(), Failure> {
     while let Some(records) =
         session.block_on(scan.next()).map_err(|it| unreadable(&it, &header))?
     {
-        records.iter().for_each(|record| encoder.push(record));
+        for record in &records {
+            encoder.push(record);
+        }
         if is_terminal() {
             scan.progress.hide();
         }

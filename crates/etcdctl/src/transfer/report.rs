@@ -141,14 +141,20 @@ pub(crate) fn print_json(
     let counts = |counts: &Counts, actions: usize, equal: Option<u64>| {
         json::object(|fields| {
             ACTIONS[..actions].iter().for_each(|it| fields.json(it.3, counts.of(it.0)));
-            equal.iter().for_each(|equal| fields.json("equal", equal));
+            if let Some(equal) = equal {
+                fields.json("equal", equal);
+            }
         })
     };
     let summary = json::object(|fields| {
-        revision.iter().for_each(|revision| fields.json("source_revision", revision));
+        if let Some(revision) = revision {
+            fields.json("source_revision", revision);
+        }
         fields.json("planned", counts(&plan.counts, ACTIONS.len(), Some(plan.equal)));
         fields.json("written", counts(&outcome.written, 3, None));
-        texts.iter().for_each(|(name, text)| fields.string(name, text));
+        for (name, text) in texts {
+            fields.string(name, text);
+        }
     });
     let mut out = Batched::default();
     out.write(summary.strip_suffix('}').unwrap_or(&summary))?;

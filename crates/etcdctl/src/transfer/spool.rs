@@ -181,7 +181,9 @@ mod tests {
         };
         let mut expected: Vec<Entry> = (1..).zip(numbers).map(entry).collect();
         let mut sorter = Sorter::default();
-        expected.iter().for_each(|entry| sorter.push(entry.clone()).unwrap());
+        for entry in &expected {
+            sorter.push(entry.clone()).unwrap();
+        }
         expected.sort_by(|one, other| one.key.cmp(&other.key));
         let mut entries = sorter.sorted().unwrap();
         assert_eq!(std::iter::from_fn(|| entries.next().unwrap()).collect::<Vec<_>>(), expected);

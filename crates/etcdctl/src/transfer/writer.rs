@@ -119,7 +119,10 @@ impl<'a> Writer<'a> {
                     });
                 }
                 let Some(written) = running.next().await else { break };
-                result = result.and(written.inspect_err(|_| self.calls.stop()));
+                if written.is_err() && result.is_ok() {
+                    self.calls.stop();
+                    result = written;
+                }
                 progress.set(self.outcome.borrow().settled());
             }
         }
@@ -163,7 +166,9 @@ impl<'a> Writer<'a> {
             });
             match reply.await {
                 Ok(reply) if reply.succeeded => {
-                    batch.iter().for_each(|step| self.add_written(step, reply.header));
+                    for step in &batch {
+                        self.add_written(step, reply.header);
+                    }
                 }
                 Ok(_) => {
                     let unchanged = self.settle_changed(batch, is_in_doubt).await?;
@@ -187,7 +192,9 @@ impl<'a> Writer<'a> {
     /// The reason for a conflict, if the error may be due to only some of the steps.
     fn refusal(&self, error: &Error, batch: &[Entry]) -> Option<&'static str> {
         let mut size = BatchSize::default();
-        batch.iter().for_each(|step| size.add(step));
+        for step in batch {
+            size.add(step);
+        }
         let mut max = self.size_max.get();
         match error.rpc()? {
             RpcError::LeaseNotFound => return Some("its lease has ended"),
