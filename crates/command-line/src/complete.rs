@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 use crate::command::{Action, Command, declared};
 use crate::flags::{Flag, FlagType};
-use crate::resolve::resolve;
+use crate::resolve::{first_plain, resolve};
 
 /// The shell completes names of files.
 const FILES: u8 = 0;
@@ -116,7 +116,7 @@ fn arguments(root: &'static Command, path: &[&'static Command], rest: &[Vec<u8>]
     let named = subcommands.map(|command| (command.name.to_owned(), command.short));
     let words = command.words.iter().map(|word| (*word).to_owned()).chain((command.find_words)());
     let words = words.map(|word| (word, ""));
-    let is_first = rest.iter().all(|word| word.starts_with(b"-"));
+    let is_first = first_plain(rest, path).is_none();
     let candidates = named.chain(words.filter(|_| is_first)).collect();
     let otherwise = if command.takes_files { FILES } else { NOTHING };
     Answer { candidates, otherwise }

@@ -37,7 +37,7 @@ pub fn resolve(
 
 /// Where the first argument is that is neither a flag nor the value of one. Flags that are not known yet are taken to
 /// have a value.
-fn first_plain(args: &[Vec<u8>], path: &[&'static Command]) -> Option<usize> {
+pub(crate) fn first_plain(args: &[Vec<u8>], path: &[&'static Command]) -> Option<usize> {
     let is_switch = |wanted: &dyn Fn(&Flag) -> bool| {
         declared(path).any(|flag| flag.kind == FlagType::Bool && wanted(flag))
     };

@@ -3,7 +3,7 @@
 use retcd_go_format::quote::quote;
 use retcd_go_format::stray;
 
-use crate::command::{Action, Command, Invocation, declared};
+use crate::command::{Action, Command, EXTRA, Invocation, declared};
 use crate::failure::{Exit, Failure};
 use crate::flags::{HELP, Parsed, parse_with};
 use crate::resolve::resolve;
@@ -37,6 +37,11 @@ pub fn run(root: &'static Command, line: &[Vec<u8>]) -> Result<(), Failure> {
             })
         }
         Action::Help => print_help(root, line, &args),
+        // Operands after `--` are no subcommands.
+        Action::Group if !args.is_empty() && path.iter().any(|it| it.section == EXTRA) => {
+            Err(Failure::new(Exit::Error, "a subcommand is required")
+                .with_usage(help::usage(&path)))
+        }
         Action::Group | Action::Complete => write_out(help::text(&path).as_bytes()),
     }
 }

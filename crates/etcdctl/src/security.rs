@@ -3,6 +3,7 @@
 use retcd_client::Tls;
 use retcd_command_line::{Failure, Flags};
 use retcd_go_format::os_error;
+use retcd_go_format::stray::shown_value;
 
 /// The TLS settings of the flags.
 #[derive(Debug, Clone, Default)]
@@ -47,7 +48,8 @@ impl Security {
         if self.cert.is_empty() != self.key.is_empty() {
             return Err(Failure::bad_args(format!(
                 "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-                self.key, self.cert
+                shown_value(&self.key),
+                shown_value(&self.cert)
             )));
         }
         for file in [&self.authorities, &self.cert, &self.key] {
@@ -86,7 +88,7 @@ fn require_readable(file: &str) -> Result<(), Failure> {
     if file.is_empty() {
         return Ok(());
     }
-    retcd_api::certificates::read_file(file.as_ref())
-        .map(|_| ())
-        .map_err(|error| Failure::bad_args(format!("open {file}: {}", os_error(&error))))
+    retcd_api::certificates::read_file(file.as_ref()).map(|_| ()).map_err(|error| {
+        Failure::bad_args(format!("open {}: {}", shown_value(file), os_error(&error)))
+    })
 }

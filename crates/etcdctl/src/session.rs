@@ -37,8 +37,6 @@ use retcd_command_line::{Exit, Failure};
 use retcd_command_line::{Flags, Invocation};
 use retcd_net::discovery::{self, ClientRecord};
 
-const PASSWORD_PROMPT: &str = "Password: ";
-
 /// The client, printer and settings of a command.
 pub(crate) struct Session {
     runtime: Runtime,
@@ -58,12 +56,12 @@ impl Session {
     /// # Errors
     /// Flags and environment contradict each other, or have invalid values.
     pub(crate) fn open(invocation: &Invocation) -> Result<Self, Failure> {
-        Self::open_without_login(invocation)?.logged_in()
+        Self::open_without_login(invocation, Prompt::Stdout)?.logged_in()
     }
 
     /// As [`open`](Self::open), for a command whose stdout must not contain a password prompt.
     pub(crate) fn open_for_data(invocation: &Invocation) -> Result<Self, Failure> {
-        Self::new(Settings::read(invocation)?, Prompt::Stderr(PASSWORD_PROMPT))?.logged_in()
+        Self::open_without_login(invocation, Prompt::Stderr)?.logged_in()
     }
 
     /// A logged-in session of a context alone. Of the invocation's flags and variables it takes
@@ -76,8 +74,11 @@ impl Session {
     }
 
     /// As [`open`](Self::open), for a command that continues if [`log_in`](Self::log_in) fails.
-    pub(crate) fn open_without_login(invocation: &Invocation) -> Result<Self, Failure> {
-        Self::new(Settings::read(invocation)?, Prompt::Stdout(PASSWORD_PROMPT))
+    pub(crate) fn open_without_login(
+        invocation: &Invocation,
+        prompt: fn(&'static str) -> Prompt<'static>,
+    ) -> Result<Self, Failure> {
+        Self::new(Settings::read(invocation)?, prompt("Password: "))
     }
 
     fn new(settings: Settings, prompt: Prompt<'_>) -> Result<Self, Failure> {
@@ -94,6 +95,11 @@ impl Session {
         let mut config = config(flags);
         if let Some(found) = discovered(flags, &runtime)? {
             config.endpoints = found;
+        } else if flags.is_changed("context") && !flags.is_changed("endpoints") {
+            // The context would silently mean the local member.
+            return Err(Failure::error(
+                &"the context has no endpoints, and discovery has found none",
+            ));
         }
         let tls = security.tls(&config.endpoints)?;
         let client = {

@@ -18,12 +18,14 @@ impl Shell {
     /// `options` are global flags. They replace those of the examination.
     pub fn etcdctl(&self, options: &[(&str, &str)], words: &[&str]) -> String {
         let inherited = self.flags.iter().map(|(flag, value)| (*flag, value.as_str()));
-        let inherited = inherited.filter(|(flag, _)| options.iter().all(|(own, _)| own != flag));
+        let is_no_option = |(flag, _): &(&str, &str)| options.iter().all(|(own, _)| own != flag);
         // These variables would select other endpoints, or change the output that a step reads.
         let unset = [("discovery-srv", ""), ("write-out", "")].into_iter();
         let unset = unset.filter(|(flag, _)| self.variables.contains(flag));
         let (mut prefix, mut command) = (Vec::new(), vec!["etcdctl".to_owned()]);
-        for (flag, value) in options.iter().copied().chain(inherited).chain(unset) {
+        for (flag, value) in
+            options.iter().copied().chain(inherited.chain(unset).filter(is_no_option))
+        {
             if self.variables.contains(&flag) {
                 prefix.push(format!("{}={}", variable(flag), quote(value)));
             } else {

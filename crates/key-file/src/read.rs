@@ -106,6 +106,9 @@ impl File<'_> {
             let lease = fields.take("lease").map_or(Ok(0), |it| id("lease", &it, 16))?;
             let ttl = fields.number("ttl")?.unwrap_or(0);
             fields.finish()?;
+            if lease == 0 && ttl > 0 {
+                return Err("\"ttl\" needs \"lease\"; remove both for a permanent key".into());
+            }
             self.add_key(Record { key, value, lease: lease.cast_signed(), ttl }, line)
         } else if let Some(prefix) = fields.bytes("prefix")? {
             let cluster = fields.take("cluster").map(|it| id("cluster", &it, 16)).transpose()?;

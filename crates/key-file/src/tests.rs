@@ -104,6 +104,7 @@ fn errors_name_the_line_and_the_cause() {
         (br#"{"key":"Yg==","value":"MQ==","mod_revision":2}"#, "unknown field"),
         (br#"{"\u001b":1}"#, r#"unknown field "\u{1b}""#),
         (br#"{"key":"b","value":"","lease":7.5e18}"#, "rounded"),
+        (br#"{"key":"b","value":"","ttl":9}"#, "needs \"lease\""),
         (br#"{"prefix":"a"}"#, "must be the first line"),
         (br#"{"count":2}"#, "the file has 1 keys"),
         (br#"{"count":1} {"key":"b","value":""}"#, "continues after its count"),

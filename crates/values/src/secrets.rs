@@ -15,22 +15,21 @@ const WORDS: [&str; 9] = [
     "accesskey",
 ];
 
-/// Whether the key or the value mentions a secret, or the value has a URL with a user. This hides
+/// Whether the key or the value mentions a secret, or the value has `user:password@`. This hides
 /// more than the console does, which finds the single fields.
 pub fn may_hold_secret(key: &[u8], value: &Readable<'_>) -> bool {
     if matches!(value.content, Content::Binary(_) | Content::Encrypted(_)) {
         return false;
     }
     let text = String::from_utf8_lossy(&value.bytes);
-    let has_user =
-        |rest: &str| rest.split(['/', ' ', '"']).next().is_some_and(|it| it.contains('@'));
+    let has_login = |word: &str| word.split_once(':').is_some_and(|(_, rest)| rest.contains('@'));
     // An escape may spell a word in JSON.
     let may_be_escaped =
         ["\\u004", "\\u005", "\\u006", "\\u007"].iter().any(|it| text.contains(it));
     has_word(key)
         || has_word(&value.bytes)
         || may_be_escaped
-        || text.split("://").skip(1).any(has_user)
+        || text.split([' ', '"', '\n']).any(has_login)
 }
 
 fn has_word(bytes: &[u8]) -> bool {
@@ -49,9 +48,7 @@ mod tests {
             may_hold_secret(key.as_bytes(), &Readable::new(value.as_bytes()))
         };
         assert!(is_secret("app/API_KEY", "1") && is_secret("a", r#"{"dbPassword":"1"}"#));
-        assert!(
-            is_secret("a", "postgres://app:1@db/x") && is_secret("a", "-----BEGIN PRIVATE KEY")
-        );
-        assert!(!is_secret("app/config", r#"{"replicas":3,"url":"https://web/a@b"}"#));
+        assert!(is_secret("a", "app:1/2@tcp(db)/x") && is_secret("a", "-----BEGIN PRIVATE KEY"));
+        assert!(!is_secret("app/config", r#"{"replicas":3,"url":"https://web/","mail":"a@b"}"#));
     }
 }

@@ -95,5 +95,5 @@ macro_rules! test_each {
 test_each! {
     grpc http1 http2 json websocket peer_streams raft requests wal snapshot bbolt record certificate config go_format urls values
     record_stream lmdb backup encryption jwt client_http2 dns reports console
-    etcdctl_input host_files discovery
+    etcdctl_input key_file host_files discovery
 }

@@ -15,6 +15,8 @@ const cluster = Cluster.shared(1, [], async (cluster) => {
   await cluster.put('locks/report/694d7a1c22e0f305', '');
   await cluster.put('locks/report/3e9', '', '1001');
   await cluster.put('locks/3eb', '', '1003');
+  // JSON omits the empty name of this lock.
+  await cluster.put('/3eb', '', '1003');
   await cluster.put('services/web/10.0.1.1:80', '{"Addr":"10.0.1.1:80","Metadata":{"zone":"a"}}', '1001');
   await cluster.put('services/web/10.0.1.2:80', '{"Addr":"10.0.1.2:80"}');
   await cluster.put('services/db/1', '{"Addr":"10.0.2.1:5432","Metadata":{"password":"hunter2"}}', '1002');

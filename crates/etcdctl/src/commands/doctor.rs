@@ -7,6 +7,7 @@ use retcd_go_format::os_error;
 
 use super::member_id;
 use crate::doctor;
+use crate::password::Prompt;
 use crate::print::{write_json, write_lines};
 use crate::session::Session;
 
@@ -43,7 +44,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::bad_args("doctor command does not accept any arguments"));
     }
     let lost = lost_members(invocation.flags.text("lost"))?;
-    let mut session = Session::open_without_login(invocation)?;
+    let mut session = Session::open_without_login(invocation, Prompt::Stdout)?;
     let is_json = session.printer.simple_or_json()?;
     // A login needs a quorum. Metrics and certificates are readable without one.
     let login_error = session.log_in().err();

@@ -20,17 +20,18 @@ use self::command_text::{etcdctl, with_operand};
 use super::history::stamp_text;
 use crate::overview::is_unimplemented;
 use crate::print::{printable, write_out};
-use crate::session::Session;
+use crate::session::{Session, context_files};
 use crate::terminal;
 use crate::transfer::calls::Calls;
-use crate::transfer::deletion::{self, Deletion};
+use crate::transfer::deletion::{self, Deletion, Found};
 use crate::transfer::plan::Target;
 use crate::transfer::source::{Scan, Source};
 use crate::transfer::writer::denied;
 
 const REV: Flag = Flag::int("rev", "revision to read (default: the newest)");
 const DEST_PREFIX: Flag = Flag::text("dest-prefix", "", "prefix that replaces that of the source");
-const DEST_CONTEXT: Flag = Flag::text("dest-context", "", "context of the cluster to write to");
+const DEST_CONTEXT: Flag = Flag::text("dest-context", "", "context of the cluster to write to")
+    .completed_by(context_files::completions);
 const BEFORE_DELETE: Flag = Flag::bool(
     "before-delete",
     "use the revision before the last deletion of a key without a lease (needs retcd)",
@@ -197,14 +198,20 @@ fn restore(invocation: &Invocation) -> Result<(), Failure> {
     let session = Session::open_for_data(invocation)?;
     let calls = Calls::new(&session);
     let now = first_header(&session, &calls, prefix)?;
-    let (revision, remark) = if let Some(revision) = revision {
-        (revision, String::new())
+    let (revision, heading) = if let Some(revision) = revision {
+        (revision, format!("Restoring revision {revision}."))
     } else {
-        let Deletion { revision, key, stamp } = last_deletion(&session, prefix)?;
-        let stamp = stamp.as_ref().map(stamp_text).unwrap_or_default();
-        (revision - 1, format!(", before {} was deleted {}", printable(&key), stamp.trim_start()))
+        let Found { last, earlier } = last_deletion(&session, prefix)?;
+        let earlier = earlier.map(|it| {
+            let (text, revision) = (deletion_text(&it), it.revision);
+            format!(" Earlier deletions need --rev: in revision {revision}, {text}.")
+        });
+        let (revision, earlier) = (last.revision - 1, earlier.unwrap_or_default());
+        (
+            revision,
+            format!("Restoring revision {revision}, before {}.{earlier}", deletion_text(&last)),
+        )
     };
-    let heading = format!("Restoring revision {revision}{}.", remark.trim_end());
     let source = read(&session, &calls, &header_at(&now, prefix, Some(revision)), false)?;
     let target = Target { calls: &calls, header: now, new_prefix: None, is_source: Some(true) };
     let again = again(&session, invocation, prefix, Some(revision));
@@ -274,9 +281,9 @@ fn unreadable(error: &Error, Header { prefix, revision, .. }: &Header) -> Failur
     only_in_backup(&problem, prefix, &format!("--to-revision {revision}"))
 }
 
-fn last_deletion(session: &Session, prefix: &[u8]) -> Result<Deletion, Failure> {
+fn last_deletion(session: &Session, prefix: &[u8]) -> Result<Found, Failure> {
     match session.block_on(deletion::find(session, prefix)) {
-        Ok(Some(deletion)) => Ok(deletion),
+        Ok(Some(found)) => Ok(found),
         Ok(None) => {
             let problem = format!(
                 "no key without a lease under '{}' has been deleted since the last compaction",
@@ -290,6 +297,11 @@ fn last_deletion(session: &Session, prefix: &[u8]) -> Result<Deletion, Failure> 
         )),
         Err(error) => Err(denied(&error, "read", prefix)),
     }
+}
+
+fn deletion_text(Deletion { key, stamp, .. }: &Deletion) -> String {
+    let stamp = stamp.as_ref().map(stamp_text).unwrap_or_default();
+    format!("{} was deleted {}", printable(key), stamp.trim_start()).trim_end().to_owned()
 }
 
 fn only_in_backup(problem: &str, prefix: &[u8], moment: &str) -> Failure {

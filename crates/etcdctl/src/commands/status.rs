@@ -10,6 +10,7 @@ use retcd_command_line::{Action, Command, EXTRA, Failure, Invocation, window};
 
 use self::summary::Summary;
 use super::top::members::Members;
+use crate::password::Prompt;
 use crate::print::{write_json, write_lines};
 use crate::session::Session;
 use crate::{doctor, survey};
@@ -29,7 +30,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.args.is_empty() {
         return Err(invocation.wrong_count("0"));
     }
-    let mut session = Session::open_without_login(invocation)?;
+    let mut session = Session::open_without_login(invocation, Prompt::Stderr)?;
     let is_json = session.printer.simple_or_json()?;
     // A login needs a quorum. Without one, the metrics still tell which members have a leader.
     let login_error = session.log_in().err();

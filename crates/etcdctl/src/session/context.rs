@@ -125,8 +125,11 @@ impl Context {
             flags.text(flag.name).clone_into(value);
         }
         let has_endpoints = flags.is_changed("endpoints") && !flags.list("endpoints").is_empty();
-        if flags.text("user").contains(':') {
+        let has_login = |url: &String| url.contains('@') && !url.starts_with("unix");
+        if flags.text("user").contains(':') || flags.list("endpoints").iter().any(has_login) {
             Err(NO_SECRETS.to_owned())
+        } else if let Some((flag, _)) = values.iter().find(|(_, value)| value.starts_with("--")) {
+            Err(format!("--{} lacks its value", flag.name))
         } else if flags.is_changed("password-command") && !flags.is_changed("user") {
             Err("--password-command needs --user".to_owned())
         } else if !has_endpoints && !flags.is_changed("discovery-srv") {

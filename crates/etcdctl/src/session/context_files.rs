@@ -72,6 +72,7 @@ fn directory() -> Result<PathBuf, Failure> {
 
 fn path(name: &str) -> Result<PathBuf, Failure> {
     if !is_valid(name) {
+        let name = retcd_go_format::stray::shown_value(name);
         return Err(Failure::bad_args(format!(
             "invalid context name {name:?}: start with a letter or digit, and use only those and . _ -"
         )));

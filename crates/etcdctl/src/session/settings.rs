@@ -26,8 +26,18 @@ impl Settings {
         let context = Context::load(flags.text("context"))?;
         // A leftover variable would silently mix the settings of two clusters.
         let is_from_variable = |it: &&Flag| flags.is_changed(it.name) && !given.is_changed(it.name);
+        let is_refused = |flag: &&Flag| match purpose(flag) {
+            Purpose::Connection => true,
+            Purpose::Credential => {
+                let replaced = login_of(flag.name);
+                !context.value(replaced).is_empty()
+                    && !given.is_changed(replaced)
+                    && !given.is_changed("user")
+            }
+            Purpose::Limit | Purpose::Output | Purpose::Context => false,
+        };
         let mixed: Vec<_> =
-            of_purposes(&[Purpose::Connection]).filter(is_from_variable).map(variable).collect();
+            GLOBAL_FLAGS.iter().filter(is_from_variable).filter(is_refused).map(variable).collect();
         if !mixed.is_empty() {
             return Err(Failure::bad_args(format!(
                 "context {:?} cannot be combined with connection variables: unset {}",
@@ -77,6 +87,11 @@ impl Settings {
             secret_flag =
                 (given.is_changed(source) || all.text(source).is_empty()).then_some("password");
         }
+        // The variable for a secret that was given as a flag is refused beside a context's login.
+        let overrides = ["password", "password-command", "auth-jwt-token"];
+        if all.is_changed("context") && overrides.iter().any(|name| given.is_changed(name)) {
+            flags.extend(secret_flag.map(|flag| (login_of(flag), String::new())));
+        }
         let mut shell = Shell { flags, secret_flag, ..Shell::default() };
         for flag in GLOBAL_FLAGS.iter().filter(|flag| std::env::var_os(variable(flag)).is_some()) {
             if self.unused_variables.contains(&purpose(flag)) && secret_flag != Some(flag.name) {
@@ -109,6 +124,11 @@ pub(super) fn printer(flags: &Flags) -> Result<Printer, Failure> {
     Ok(Printer { format: Format::from_name(flags.text("write-out"))?, hex: flags.bool("hex") })
 }
 
+/// The flag of a context whose place a password or a token would take.
+fn login_of(credential: &str) -> &'static str {
+    if credential == "password" { "password-command" } else { "user" }
+}
+
 fn of_purposes(purposes: &[Purpose]) -> impl Iterator<Item = &'static Flag> {
     GLOBAL_FLAGS.iter().filter(|flag| purposes.contains(&purpose(flag)))
 }
@@ -123,6 +143,8 @@ fn with_environment(invocation: &Invocation) -> Result<Flags, Failure> {
             continue;
         }
         match declared.iter().find(|flag| variable(flag) == name) {
+            // etcd has no contexts, so its rule need not prevent a switch for one command.
+            Some(flag) if flag.name == "context" && invocation.flags.is_changed(flag.name) => {}
             Some(flag) if invocation.flags.is_changed(flag.name) => {
                 log::shadowed_environment(&name);
                 return Err(Failure::silent(Exit::Error));

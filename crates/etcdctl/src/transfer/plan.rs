@@ -67,10 +67,11 @@ pub(crate) async fn plan(
 ) -> Result<Plan, Failure> {
     let prefix = target.prefix(source);
     let replaced_bytes = source.prefix().0.len();
+    let renames = target.new_prefix.is_some_and(|new| new != source.prefix().0);
     let mut progress = Progress::on_terminal("compare", Unit::Of("keys"), source.count);
     let mut existing = Existing::new(target, prefix);
     let mut planner =
-        Planner { target, options, preview, plan: Plan::default(), live_leases: HashMap::new() };
+        Planner { target, options, preview, plan: Plan::default(), renames, ttls: HashMap::new() };
     let (mut keys, mut previous) = (source.keys.sorted()?, (Bytes::new(), 0));
     while let Some(mut entry) = keys.next()? {
         if entry.key == previous.0 {
@@ -106,7 +107,10 @@ struct Planner<'a> {
     options: Options,
     preview: Preview,
     plan: Plan,
-    live_leases: HashMap<i64, bool>,
+    /// Whether the keys get other names than they have in the source.
+    renames: bool,
+    /// Of leases in the destination; 0 for one that has ended.
+    ttls: HashMap<i64, i64>,
 }
 
 impl Planner<'_> {
@@ -170,8 +174,12 @@ impl Planner<'_> {
             self.plan.leased += 1;
             return Ok(Some("had a lease"));
         }
-        if self.target.is_source != Some(false) && self.is_live(entry.lease).await? {
-            entry.ttl = 0;
+        if self.target.is_source != Some(false)
+            && let ttl @ 1.. = self.ttl(entry.lease).await?
+        {
+            // A renewal needs the permission for all keys of its lease. With a key under another
+            // prefix, the owner could lose the lease, and a lock with it.
+            entry.ttl = if self.renames { ttl } else { 0 };
             return Ok(None);
         }
         Ok(match self.target.is_source {
@@ -180,14 +188,14 @@ impl Planner<'_> {
         })
     }
 
-    async fn is_live(&mut self, lease: i64) -> Result<bool, Failure> {
-        if let Some(is_live) = self.live_leases.get(&lease) {
-            return Ok(*is_live);
+    async fn ttl(&mut self, lease: i64) -> Result<i64, Failure> {
+        if let Some(ttl) = self.ttls.get(&lease) {
+            return Ok(*ttl);
         }
         let ttl = remaining_ttl(self.target.calls, lease).await;
-        let is_live = ttl.map_err(|error| failure::request(&error))? > 0;
-        self.live_leases.insert(lease, is_live);
-        Ok(is_live)
+        let ttl = ttl.map_err(|error| failure::request(&error))?;
+        self.ttls.insert(lease, ttl);
+        Ok(ttl)
     }
 
     fn skip(&mut self, key: Bytes, reason: &str) -> Result<(), Failure> {

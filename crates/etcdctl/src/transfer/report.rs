@@ -153,7 +153,7 @@ pub(crate) fn print_json(
         fields.json("planned", counts(&plan.counts, ACTIONS.len(), Some(plan.equal)));
         fields.json("written", counts(&outcome.written, 3, None));
         for (name, text) in texts {
-            fields.string(name, text);
+            fields.string_unless_empty(name, text);
         }
     });
     let mut out = Batched::default();

@@ -129,7 +129,7 @@ impl<'a> Writer<'a> {
         result
     }
 
-    /// Replaces the leases of another cluster. Keys that shared a lease share the new one.
+    /// Grants the new leases of a batch. Keys that shared a lease share the new one.
     async fn grant_leases(
         &self,
         mut batch: Vec<Entry>,

@@ -18,7 +18,7 @@ use retcd_storage::encryption::Keys;
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
 use super::backup_restore::{self, TO_REVISION, TO_TIME};
-use super::restore::{ACCEPT_LOSS, check_hash_if_present};
+use super::restore::{ACCEPT_LOSS, SKIP_HASH_CHECK, check_hash};
 use crate::file::LockedDatabase;
 use crate::print::Format;
 use crate::unfinished::Scratch;
@@ -49,6 +49,7 @@ const EXPORT: Command = Command {
         TO_TIME,
         Flag::bool("before-delete", "use the revision before the last deletion under the prefix"),
         ACCEPT_LOSS,
+        SKIP_HASH_CHECK,
     ],
     ..Command::new("export", "", Action::Run(run))
 };
@@ -82,7 +83,11 @@ fn export_snapshot(
     moment: &Moment,
 ) -> Result<(), Failure> {
     let stored = LockedDatabase::open(path, invocation, &keys::read(invocation)?)?;
-    check_hash_if_present(path)?;
+    check_hash(path, invocation.flags.bool(SKIP_HASH_CHECK.name)).map_err(|error| {
+        Failure::error(&format!(
+            "{error}: the file is damaged, or is a member's database, which lacks the last writes"
+        ))
+    })?;
     let reader = open(stored.backend.clone())?;
     let revision = match moment {
         Moment::Newest => reader.revision(),

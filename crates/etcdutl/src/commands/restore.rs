@@ -192,18 +192,6 @@ pub(super) fn begin(invocation: &Invocation) -> Result<(Layout, NewMember), Fail
     Ok((to, member))
 }
 
-/// For commands that also read the database of a data directory, which has only whole pages.
-pub(super) fn check_hash_if_present(path: &Path) -> Result<(), Failure> {
-    /// Every page size is a multiple of this.
-    const SECTOR_BYTES: u64 = 512;
-    if path.metadata().is_ok_and(|it| it.len().is_multiple_of(SECTOR_BYTES)) {
-        return Ok(());
-    }
-    check_hash(path, false).map_err(|error| {
-        Failure::error(&format!("the snapshot is damaged, and a restore would refuse it: {error}"))
-    })
-}
-
 /// Verifies the SHA-256 digest at the end of a snapshot. Databases of our server never have one.
 pub(super) fn check_hash(path: &Path, is_skipped: bool) -> Result<(), String> {
     let failed = |error: std::io::Error| {

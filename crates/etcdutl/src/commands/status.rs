@@ -12,10 +12,13 @@ use retcd_state_machine::mvcc::{KeyValue, RecordKey};
 use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::data_dir::is_bbolt;
 
-use super::restore::check_hash_if_present;
+use super::restore::check_hash;
 use crate::file::{LockedDatabase, lock, path_of, require_exists};
 use crate::keys;
 use crate::print::{Column, Format, Value};
+
+/// Every page size is a multiple of this.
+const SECTOR_BYTES: u64 = 512;
 
 pub(super) const COMMAND: Command = Command {
     operands: "<filename>",
@@ -34,7 +37,14 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let (summary, bytes) = if is_bbolt(&path).map_err(|error| Failure::error(&error))? {
         let _lock = lock(&path, invocation)?;
         let summary = summary_of_bbolt(&path)?;
-        check_hash_if_present(&path)?;
+        // A file from a data directory has only whole pages, and no checksum.
+        if path.metadata().is_ok_and(|it| !it.len().is_multiple_of(SECTOR_BYTES)) {
+            check_hash(&path, false).map_err(|error| {
+                Failure::error(&format!(
+                    "the snapshot is damaged, and a restore would refuse it: {error}"
+                ))
+            })?;
+        }
         summary
     } else {
         summary_of_lmdb(

@@ -51,6 +51,8 @@ impl Job<'_> {
             session.block_on(check_permission(self.target.calls, &prefix))?;
         }
         let plan = session.block_on(plan(&mut self.source, &self.target, options, preview))?;
+        // A file without a header may have keys that share no prefix.
+        let has_undo = !prefix.is_empty() || self.source.header.is_some();
         let revision = std::mem::take(&mut self.source).header.map(|header| header.revision);
         if !is_json {
             say(&self.heading)?;
@@ -70,15 +72,17 @@ impl Job<'_> {
         }
 
         // Before the first write, since a killed command prints nothing.
-        let undo = self.undo_command(&plan, &prefix)?;
-        if !is_json {
-            write_out(format!("To undo: {undo}\n").as_bytes())?;
+        let undo = if has_undo { self.undo_command(&plan, &prefix)? } else { String::new() };
+        match (is_json, has_undo) {
+            (true, _) => {}
+            (false, true) => write_out(format!("To undo: {undo}\n").as_bytes())?,
+            (false, false) => say("The keys share no prefix, so no command can undo this.")?,
         }
         let (outcome, written) = self.write(&plan)?;
         let (counts, is_finished) = (report::writes(&outcome.written), written.is_ok());
         if is_json {
-            let texts = [("undo", &*undo), ("finish", &*self.again)];
-            report::print_json(revision, &plan, &outcome, &texts[..2 - usize::from(is_finished)])?;
+            let texts = [("undo", &*undo), ("finish", if is_finished { "" } else { &self.again })];
+            report::print_json(revision, &plan, &outcome, &texts)?;
         } else if is_finished {
             report::print_conflicts(&outcome)?;
             let state = if outcome.conflict_count == 0 { "Done" } else { "Done in part" };

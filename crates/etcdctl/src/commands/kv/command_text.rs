@@ -2,26 +2,30 @@
 
 use std::fmt::Write;
 
-use retcd_health::Shell;
-
 use crate::print::printable;
 use crate::session::Session;
 
+/// The flags that select the cluster. They are repeated from variables too, since a variable may
+/// have been set for one command only.
+const CLUSTER_FLAGS: [&str; 4] = ["context", "endpoints", "discovery-srv", "discovery-srv-name"];
+/// What a transfer may need beyond the flags that all printed commands repeat.
+const OTHER_FLAGS: [&str; 4] =
+    ["insecure-discovery", "command-timeout", "max-request-bytes", "max-recv-bytes"];
+
 /// The start of a `kv` command that reaches the session's cluster as its user.
 pub(super) fn etcdctl(session: &Session, subcommand: &str) -> String {
-    const REPEATED: [&str; 5] = [
-        "endpoints",
-        "discovery-srv",
-        "discovery-srv-name",
-        "insecure-discovery",
-        "command-timeout",
-    ];
-    let given = REPEATED.into_iter().filter(|flag| session.is_given(flag));
-    let options: Vec<_> = given.map(|flag| (flag, session.flags.text(flag))).collect();
-    // Variables stay as they are. Without the password, the command prompts for it.
-    let shell = Shell { variables: Vec::new(), ..session.connector().shell.clone() };
-    let secret_flag = shell.secret_flag.filter(|flag| *flag != "password");
-    Shell { secret_flag, ..shell }.etcdctl(&options, &["kv", subcommand])
+    let mut shell = session.connector().shell.clone();
+    let is_variable =
+        |flag: &str| shell.variables.contains(&flag) && session.flags.is_changed(flag);
+    let is_repeated =
+        |flag: &&str| session.is_given(flag) || CLUSTER_FLAGS.contains(flag) && is_variable(flag);
+    let repeated = CLUSTER_FLAGS.into_iter().chain(OTHER_FLAGS).filter(is_repeated);
+    let options: Vec<_> = repeated.map(|flag| (flag, session.flags.text(flag))).collect();
+    // The command prompts for the password. One in a variable is for another user or cluster.
+    if let Some(password) = shell.secret_flag.take_if(|flag| *flag == "password") {
+        shell.removed.extend(shell.variables.contains(&password).then_some(password));
+    }
+    shell.etcdctl(&options, &["kv", subcommand])
 }
 
 /// `flags` begin with a space. They come last if possible, so that the user can add more.

@@ -31,7 +31,7 @@ pub(crate) fn open(invocation: &Invocation) -> Result<(Session, &[u8]), Failure>
             return Err(Failure::bad_args(format!("{name} command takes one argument at most")));
         }
     };
-    let session = Session::open(invocation)?;
+    let session = Session::open_for_data(invocation)?;
     session.printer.simple_or_json()?;
     Ok((session, prefix))
 }
@@ -180,18 +180,25 @@ fn span(seconds: i64) -> String {
     }
 }
 
-/// The width of each column. The widest ones shrink until the table fits.
+/// The width of each column. The widest ones shrink until the table fits. The first column
+/// identifies a row, so it shrinks last.
 fn widths<const N: usize>(
     header: &[String; N],
     rows: &[[String; N]],
     columns: Option<usize>,
 ) -> [usize; N] {
     let width = |at: usize| rows.iter().chain([header]).map(|row| row[at].width()).max();
-    let widths: [usize; N] = std::array::from_fn(|at| width(at).unwrap_or(0));
+    let mut widths: [usize; N] = std::array::from_fn(|at| width(at).unwrap_or(0));
     let Some(columns) = columns else { return widths };
-    let limited = |most: usize| widths.map(|width| width.min(most));
-    let fits = |most: &usize| limited(*most).iter().sum::<usize>() + GAP * (N - 1) <= columns;
-    limited((COLUMN_MIN..=columns).rev().find(fits).unwrap_or(COLUMN_MIN))
+    let excess =
+        |widths: &[usize]| (widths.iter().sum::<usize>() + GAP * (N - 1)).saturating_sub(columns);
+    for most in (COLUMN_MIN..=columns).rev() {
+        if excess(&widths) > 0 {
+            widths[1..].iter_mut().for_each(|width| *width = most.min(*width));
+        }
+    }
+    widths[0] = widths[0].saturating_sub(excess(&widths)).max(widths[0].min(COLUMN_MIN));
+    widths
 }
 
 fn line<const N: usize>(cells: &[String; N], widths: [usize; N]) -> String {
@@ -240,7 +247,7 @@ mod tests {
         let header = ["NAME", "WHO", "TTL"].map(str::to_owned);
         let rows = [[format!("a{}z", "世".repeat(40)), "w".repeat(18), "8s".to_owned()]];
         let fitted = line(&rows[0], widths(&header, &rows, Some(45)));
-        assert_eq!(fitted, format!("a世世世世…世世世世z   {}  8s", "w".repeat(18)));
+        assert_eq!(fitted, format!("a世世世世世…世世世世z  {0}w…{0}  8s", "w".repeat(7)));
         assert!(line(&rows[0], widths(&header, &rows, None)).starts_with(&rows[0][0]));
     }
 }

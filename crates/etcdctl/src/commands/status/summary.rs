@@ -81,7 +81,7 @@ fn member<'a>(members: &'a Members, facts: &'a MemberFacts) -> Member<'a> {
     // Without a leader, the end of the cluster's log is unknown.
     let compared = state.and_then(|state| state.status.as_ref().ok());
     let compared = compared.filter(|_| status.is_some() && members.facts.has_quorum());
-    let mut endpoints = facts.member.client_ur_ls.iter().chain([&facts.seen.endpoint]);
+    let mut endpoints = [&facts.seen.endpoint].into_iter().chain(&facts.member.client_ur_ls);
     Member {
         id: format!("{:x}", facts.id()),
         name: &facts.name,

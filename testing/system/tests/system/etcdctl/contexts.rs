@@ -113,6 +113,8 @@ fn bad_names_and_secrets_touch_no_file() {
         ("--user a:b", "stores no password"),
         ("--user a --password b", "stores no password"),
         ("--auth-jwt-token b", "stores no password"),
+        ("--endpoints http://a:b@c", "stores no password"),
+        ("--user --password=b", "--user lacks its value"),
         ("--cacert missing.crt", "open missing.crt: no such file"),
     ] {
         home.refuses(&format!("etcdctl context add b --endpoints a:1 {flags}"), cause);
@@ -176,7 +178,9 @@ fn a_password_command_serves_children_and_leaves_stdin_alone() {
         etcdctl lock ci/lock -- etcdctl get ci/a";
     assert_eq!(home.expect(script), "OK\nci/a\n1\n");
     home.expect("etcdctl --context ci --user root:root-password user list");
-    home.refuses("ETCDCTL_PASSWORD=wrong etcdctl --context ci get ci/a", "authentication failed");
+    home.refuses("ETCDCTL_PASSWORD=a etcdctl --context ci get ci/a", "unset ETCDCTL_PASSWORD");
+    home.refuses("ETCDCTL_AUTH_JWT_TOKEN=a etcdctl --context ci get ci/a", "unset ETCDCTL_AUTH");
+    home.expect("ETCDCTL_CONTEXT=other etcdctl --context ci get ci/a");
     home.refuses("etcdctl --context ci --password-command false get ci/a", "has failed: exit");
     home.refuses("etcdctl --context ci --password-command a --password b get a", "used together");
 }

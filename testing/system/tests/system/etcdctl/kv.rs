@@ -4,7 +4,8 @@ use std::fmt::Write;
 use std::process::Command;
 
 use retcd_testkit::fixture::{enable_auth, etcdctl, until_keys};
-use retcd_testkit::{Member, Outcome, TIMEOUT, Tool, binary, real_etcd, server_binary};
+use retcd_testkit::wait::{ensure, until_blocking};
+use retcd_testkit::{Member, Outcome, Process, TIMEOUT, Tool, binary, real_etcd, server_binary};
 use serde_json::Value;
 
 fn start(flags: &[&str]) -> (Member, Tool) {
@@ -47,12 +48,22 @@ fn lease_of(tool: &Tool, key: &str) -> Option<String> {
     reply["kvs"][0]["lease"].as_i64().map(|lease| format!("{lease:016x}"))
 }
 
-/// Runs the command that follows `label` in the output.
+/// Runs the command that follows `label` in the output, in a shell with the tool's variables.
 fn run_printed(tool: &Tool, output: &str, label: &str, input: &[u8]) -> Outcome {
     let line = output.lines().find(|line| line.starts_with(label)).expect(output);
-    let words = shlex::split(line.split_once(": etcdctl ").unwrap().1).unwrap();
-    let args: Vec<&str> = words.iter().map(String::as_str).chain(["--yes"]).collect();
-    tool.run_with_input(&args, input)
+    let program = format!("{} ", binary("etcdctl").display());
+    let script = line.split_once(": ").unwrap().1.replace("etcdctl ", &program) + " --yes";
+    let (mut shell, original) = (Command::new("bash"), tool.command(&[]));
+    for (name, value) in original.get_envs() {
+        match value {
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
+        };
+    }
+    let mut process = Process::spawn(shell.args(["-c", &script]));
+    process.send_all(input);
+    let code = process.wait(TIMEOUT).code().unwrap();
+    Outcome { code, stdout: process.stdout(), stderr: process.stderr() }
 }
 
 #[test]
@@ -72,6 +83,12 @@ fn a_user_needs_only_the_prefix() {
         assert_ends(&ci.run(&[&copy[..], &["--dry-run"]].concat()), 8, "+ other/a");
         assert_ends(&ci.run(&copy), 1, "the user needs readwrite on the prefix 'other/'");
         assert_ends(&ci.run(&["kv", "export", "c"]), 1, "the user needs read on the prefix 'c'");
+
+        // The owner could not renew a lease that had a key under another prefix.
+        root.expect(&["kv", "copy", "ci/", "--dest-prefix=saved/", "--leases", "--yes"]);
+        let lease = lease_of(&ci, "ci/leased").unwrap();
+        assert!(lease_of(&root, "saved/leased").is_some_and(|it| it != lease));
+        ci.expect(&["lease", "keep-alive", "--once", &lease]);
 
         let prompted = tool.run_with_input(&["kv", "export", "ci/", "--user=ci"], b"ci-password\n");
         assert!(prompted.stdout.starts_with(b"{\"prefix\""), "{}", text(&prompted));
@@ -103,10 +120,14 @@ fn leases_are_kept_in_their_cluster_and_granted_in_another() {
             .with_env("XDG_CONFIG_HOME", &home)
             .expect(&["context", "add", "there"]);
         let copy = ["kv", "copy", "app/", "--dest-context=there", "--leases", "--rev=5", "--yes"];
-        assert_ends(&tool.run(&copy), 0, "--context there kv restore app/ --rev 1 --delete");
+        let copied = tool.expect(&copy);
         until_keys(&there, "app/", 2);
         let granted = lease_of(&there, "app/a").unwrap();
         assert!(granted != live && lease_of(&there, "app/b") == Some(granted));
+        // The undo reaches the destination, whatever the shell selects.
+        let in_shell = tool.with_env("ETCDCTL_CONTEXT", "other");
+        let undone = run_printed(&in_shell, &copied, "To undo", b"");
+        assert_ends(&undone, 0, "Restoring revision 1.\n! app/a  (skipped: has a lease)");
     });
 }
 
@@ -124,6 +145,7 @@ fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
     tool.expect(&["del", "app/leased"]);
     let restore = ["kv", "restore", "app/", "--before-delete", "--overwrite", "--yes"];
     assert_ends(&tool.run(&restore), 0, "Restoring revision 5, before app/a was deleted at 2");
+    assert_ends(&tool.run(&restore), 0, "Earlier deletions need --rev: in revision 3, app/old was");
     assert_eq!(tool.expect(&["get", "app/", "--prefix"]), "app/a\n2\n");
     assert_ends(&tool.run(&restore), 0, "Nothing to change.");
 
@@ -140,6 +162,11 @@ fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
     assert!(export(&["--before-delete", "app/old"]).contains(":2}\n{\"key\":\"app/old\""));
     assert!(export(&["--to-revision=10"]).contains("\"ttl\":600}\n{\"count\":2}\n"));
     assert!(export(&["--to-revision=99"]).contains("has revisions 1 to 12, not 99"));
+
+    let bytes = std::fs::read(&snapshot).unwrap();
+    std::fs::write(&snapshot, &bytes[..bytes.len() - 32]).unwrap();
+    assert!(export(&[]).contains("is a member's database, which lacks the last writes"));
+    assert!(export(&["--skip-hash-check"]).ends_with("{\"count\":1}\n"));
 
     tool.expect(&["compact", "6"]);
     assert_ends(&tool.run(&restore), 1, "etcdutl kv export app/ --from BACKUP --before-delete");
@@ -162,8 +189,8 @@ fn an_import_waits_at_a_rate_limit_and_is_finished_after_a_signal_or_a_quota() {
     tool.expect(&["limit", "set", "--prefix=ci/", "--writes=1"]);
     let mut import = tool.spawn(&["kv", "import", "-", "--yes"]);
     import.send_all(&input);
-    retcd_testkit::wait::until_blocking(TIMEOUT, || {
-        retcd_testkit::wait::ensure(!tool.expect(&["get", "ci/", "--prefix"]).is_empty(), "no key")
+    until_blocking(TIMEOUT, || {
+        ensure(!tool.expect(&["get", "ci/", "--prefix"]).is_empty(), "no key")
     });
     import.terminate();
     assert_eq!(import.wait(TIMEOUT).code(), Some(5), "{}", import.last_lines(5));

@@ -22,8 +22,9 @@ fn version_is_that_of_etcd() {
 
 #[test]
 fn wrong_usage_fails_with_etcds_messages() {
-    let cases: [(&[&str], i32, &str); 15] = [
+    let cases: [(&[&str], i32, &str); 16] = [
         (&["backup", "verfy", "d"], 1, "unknown command \"verfy\" for \"etcdutl backup\"\n"),
+        (&["backup", "--", "verify", "d"], 1, "a subcommand is required\nUsage:\n"),
         (&["frobnicate"], 1, "unknown command \"frobnicate\" for \"etcdutl\"\n"),
         (&["version", "--nope"], 1, "unknown flag: --nope\nUsage:\n"),
         (&["defrag"], 1, "required flag(s) \"data-dir\" not set\nUsage:\n"),

@@ -20,7 +20,7 @@ type HeldLock = Lock & { claims: KeyValue[]; first: KeyValue; ttl: string };
 
 async function readLocks(prefix: Base64, signal: AbortSignal): Promise<{ locks: HeldLock[]; isCut: boolean }> {
   const replies = await readPermitted(prefix, (name) => call<Listed>('inspection/locks', { prefix: name }, signal));
-  const locks = replies.flatMap((reply) => reply.locks ?? []).flatMap(({ claims = [], ...lock }) => claims.slice(0, 1).map((first) => ({ ...lock, claims, first })));
+  const locks = replies.flatMap((reply) => reply.locks ?? []).flatMap(({ name = '', claims = [], ...lock }) => claims.slice(0, 1).map((first) => ({ ...lock, name, claims, first })));
   return {
     locks: await Promise.all(locks.map(async (lock) => ({ ...lock, ttl: await readTtl(lock.first.lease, signal) }))),
     isCut: replies.some((reply) => reply.more),
