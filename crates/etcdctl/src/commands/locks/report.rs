@@ -247,7 +247,7 @@ mod tests {
         let header = ["NAME", "WHO", "TTL"].map(str::to_owned);
         let rows = [[format!("a{}z", "世".repeat(40)), "w".repeat(18), "8s".to_owned()]];
         let fitted = line(&rows[0], widths(&header, &rows, Some(45)));
-        assert_eq!(fitted, format!("a世世世世世…世世世世z  {0}w…{0}  8s", "w".repeat(7)));
+        assert_eq!(fitted, "a世世世世世…世世世世z  wwwwwwwww…wwwwwww  8s");
         assert!(line(&rows[0], widths(&header, &rows, None)).starts_with(&rows[0][0]));
     }
 }
