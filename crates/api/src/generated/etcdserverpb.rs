@@ -205,7 +205,7 @@ impl ::prost::Name for RangeRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RangeResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The keys; none if they were only counted.
@@ -265,7 +265,7 @@ impl ::prost::Name for PutRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The key as it was before, if that was wanted and there was one.
@@ -310,7 +310,7 @@ impl ::prost::Name for DeleteRangeRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteRangeResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// How many.
@@ -587,7 +587,7 @@ impl ::prost::Name for TxnRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Whether all conditions have held.
@@ -632,7 +632,7 @@ impl ::prost::Name for CompactionRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompactionResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -682,7 +682,7 @@ impl ::prost::Name for HashKvRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HashKvResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The hash.
@@ -709,7 +709,7 @@ impl ::prost::Name for HashKvResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HashResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The hash.
@@ -744,7 +744,7 @@ impl ::prost::Name for SnapshotRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// How much is still to come.
@@ -920,7 +920,7 @@ impl ::prost::Name for WatchProgressRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The watch; -1 for all of the stream.
@@ -980,7 +980,7 @@ impl ::prost::Name for LeaseGrantRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseGrantResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Its id.
@@ -1025,7 +1025,7 @@ impl ::prost::Name for LeaseRevokeRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseRevokeResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -1082,7 +1082,7 @@ impl ::prost::Name for LeaseCheckpointRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseCheckpointResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -1118,7 +1118,7 @@ impl ::prost::Name for LeaseKeepAliveRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseKeepAliveResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Its id.
@@ -1163,7 +1163,7 @@ impl ::prost::Name for LeaseTimeToLiveRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseTimeToLiveResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Its id.
@@ -1225,7 +1225,7 @@ impl ::prost::Name for LeaseStatus {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaseLeasesResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The leases.
@@ -1297,7 +1297,7 @@ impl ::prost::Name for MemberAddRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberAddResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The new one.
@@ -1339,7 +1339,7 @@ impl ::prost::Name for MemberRemoveRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberRemoveResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// All members after the change.
@@ -1381,7 +1381,7 @@ impl ::prost::Name for MemberUpdateRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberUpdateResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// All members after the change.
@@ -1420,7 +1420,7 @@ impl ::prost::Name for MemberListRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberListResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The members.
@@ -1459,7 +1459,7 @@ impl ::prost::Name for MemberPromoteRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberPromoteResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// All members after the change.
@@ -1494,7 +1494,7 @@ impl ::prost::Name for DefragmentRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DefragmentResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -1530,7 +1530,7 @@ impl ::prost::Name for MoveLeaderRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveLeaderResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -1640,7 +1640,7 @@ impl ::prost::Name for AlarmMember {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AlarmResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The alarms.
@@ -1729,7 +1729,7 @@ impl ::prost::Name for DowngradeRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DowngradeResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The present version of the cluster.
@@ -1782,7 +1782,7 @@ impl ::prost::Name for StatusRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Its release.
@@ -2176,7 +2176,7 @@ impl ::prost::Name for AuthRoleRevokePermissionRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthEnableResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2194,7 +2194,7 @@ impl ::prost::Name for AuthEnableResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthDisableResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2212,7 +2212,7 @@ impl ::prost::Name for AuthDisableResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthStatusResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Whether it is.
@@ -2236,7 +2236,7 @@ impl ::prost::Name for AuthStatusResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthenticateResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Goes with each request, as the metadata `token`.
@@ -2257,7 +2257,7 @@ impl ::prost::Name for AuthenticateResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthUserAddResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2275,7 +2275,7 @@ impl ::prost::Name for AuthUserAddResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthUserGetResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Their names.
@@ -2296,7 +2296,7 @@ impl ::prost::Name for AuthUserGetResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthUserDeleteResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2314,7 +2314,7 @@ impl ::prost::Name for AuthUserDeleteResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthUserChangePasswordResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2332,7 +2332,7 @@ impl ::prost::Name for AuthUserChangePasswordResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthUserGrantRoleResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2350,7 +2350,7 @@ impl ::prost::Name for AuthUserGrantRoleResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthUserRevokeRoleResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2368,7 +2368,7 @@ impl ::prost::Name for AuthUserRevokeRoleResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleAddResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2386,7 +2386,7 @@ impl ::prost::Name for AuthRoleAddResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AuthRoleGetResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// The permissions.
@@ -2407,7 +2407,7 @@ impl ::prost::Name for AuthRoleGetResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleListResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Their names.
@@ -2428,7 +2428,7 @@ impl ::prost::Name for AuthRoleListResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthUserListResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
     /// Their names.
@@ -2449,7 +2449,7 @@ impl ::prost::Name for AuthUserListResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleDeleteResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2467,7 +2467,7 @@ impl ::prost::Name for AuthRoleDeleteResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleGrantPermissionResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -2485,7 +2485,7 @@ impl ::prost::Name for AuthRoleGrantPermissionResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleRevokePermissionResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }

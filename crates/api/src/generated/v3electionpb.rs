@@ -27,7 +27,7 @@ impl ::prost::Name for CampaignRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CampaignResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
     /// The leadership.
@@ -93,7 +93,7 @@ impl ::prost::Name for LeaderRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaderResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
     /// The key that stands for the leadership, with what was announced.
@@ -132,7 +132,7 @@ impl ::prost::Name for ResignRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResignResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
 }
@@ -171,7 +171,7 @@ impl ::prost::Name for ProclaimRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProclaimResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
 }

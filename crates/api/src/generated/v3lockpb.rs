@@ -24,7 +24,7 @@ impl ::prost::Name for LockRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LockResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
     /// The key that stands for the ownership: it ends with the lease, or by unlocking.
@@ -63,7 +63,7 @@ impl ::prost::Name for UnlockRequest {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnlockResponse {
-    /// The cluster, the member and the revision that answer.
+    /// The cluster ID, member ID and revision of the responding member.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
 }
