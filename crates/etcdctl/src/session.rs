@@ -83,6 +83,10 @@ impl Session {
 
     fn new(settings: Settings, prompt: Prompt<'_>) -> Result<Self, Failure> {
         let flags = &settings.flags;
+        // Before anything can print the URL.
+        if has_login_in_url(flags) {
+            return Err(Failure::bad_args("an endpoint must not contain a login; use --user"));
+        }
         if flags.bool("debug") {
             settings.print();
         }
@@ -335,6 +339,10 @@ fn log_in(
 
 fn login_failure(error: &Error) -> Failure {
     failure::request_with(Exit::BadConnection, error)
+}
+
+fn has_login_in_url(flags: &Flags) -> bool {
+    flags.list("endpoints").iter().any(|url| url.contains('@') && !url.starts_with("unix"))
 }
 
 fn config(flags: &Flags) -> Config {

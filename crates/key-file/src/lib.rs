@@ -44,9 +44,21 @@ pub struct Record {
     pub ttl: i64,
 }
 
-/// Whether a key is in the queue of a lock or an election: its last part is the ID of its lease.
+/// Whether a key is in the queue of a lock or an election: its last segment is the ID of its lease.
+///
+/// Read-write locks and double barriers need several keys per lease. The last segment of these is
+/// `RANDOM-LEASE` in the Rust client, and the time in nanoseconds in Go's.
 pub fn is_queued(key: &[u8], lease: i64) -> bool {
-    lease != 0 && key.ends_with(format!("/{}", lease_text(lease)).as_bytes())
+    const NANOSECOND_DIGITS: usize = 19;
+    let mut segments = key.rsplit(|&byte| byte == b'/');
+    let (Some(last), Some(parent), true) = (segments.next(), segments.next(), lease != 0) else {
+        return false;
+    };
+    let id = lease_text(lease);
+    let is_time = last.len() == NANOSECOND_DIGITS && last.iter().all(u8::is_ascii_digit);
+    last == id.as_bytes()
+        || matches!(parent, b"read" | b"write" | b"waiters")
+            && (is_time || last.ends_with(format!("-{id}").as_bytes()))
 }
 
 /// A lease ID as Go writes it into a key, and as `lease revoke` reads it.

@@ -132,6 +132,14 @@ fn the_output_of_get_is_read() {
 }
 
 #[test]
+fn the_keys_of_read_write_locks_and_barriers_are_queued() {
+    assert!(is_queued(b"l/write/9c-1f", 31) && is_queued(b"l/waiters/9c--1f", -31));
+    assert!(is_queued(b"l/read/1799211600000000000", 31));
+    assert!(!is_queued(b"l/read/1799211600000000000", 0) && !is_queued(b"l/read/1", 31));
+    assert!(!is_queued(b"services/web/host-1f", 31) && !is_queued(b"l/write/9c-1f", 30));
+}
+
+#[test]
 fn only_a_key_that_ends_with_its_lease_is_queued() {
     assert!(is_queued(b"lock/1f", 31) && is_queued(b"lock/-1f", -31));
     assert!(!is_queued(b"lock/1f", 30) && !is_queued(b"lock/a1f", 31) && !is_queued(b"lock/0", 0));

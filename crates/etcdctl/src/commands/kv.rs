@@ -139,7 +139,9 @@ fn import(invocation: &Invocation) -> Result<(), Failure> {
     let mut target =
         Target { calls: &calls, header: ResponseHeader::default(), new_prefix, is_source: None };
     target.header = first_header(&session, &calls, &target.prefix(&source))?;
-    target.is_source = source.cluster.map(|cluster| cluster == target.header.cluster_id);
+    // A new cluster with the same names and URLs has the same ID, but a lower revision.
+    let is_reached = source.header.as_ref().is_none_or(|it| it.revision <= target.header.revision);
+    target.is_source = source.cluster.map(|id| id == target.header.cluster_id && is_reached);
     let heading = match &source.header {
         Some(Header { prefix, revision, .. }) => {
             format!("Importing {name}: '{}' at revision {revision}.", printable(prefix))
@@ -252,7 +254,11 @@ fn first_header(
     calls: &Calls,
     prefix: &[u8],
 ) -> Result<ResponseHeader, Failure> {
-    session.block_on(calls.first_header(prefix)).map_err(|error| denied(&error, "read", prefix))
+    session.block_on(calls.check_endpoints(session, prefix))?;
+    let header = session.block_on(calls.first_header(prefix));
+    let header = header.map_err(|error| denied(&error, "read", prefix))?;
+    calls.check_cluster(Some(header))?;
+    Ok(header)
 }
 
 fn header_at(now: &ResponseHeader, prefix: &[u8], revision: Option<i64>) -> Header {
@@ -305,9 +311,11 @@ fn deletion_text(Deletion { key, stamp, .. }: &Deletion) -> String {
 }
 
 fn only_in_backup(problem: &str, prefix: &[u8], moment: &str) -> Failure {
-    let export = with_operand("etcdutl kv export", prefix, &format!(" --from BACKUP {moment}"));
+    let export = |flags: &str| with_operand("etcdutl kv export", prefix, flags);
     Failure::error(&format!(
-        "{problem}. A backup or a snapshot may have the keys:\n  {export} >keys.jsonl"
+        "{problem}. A backup or an earlier snapshot may have the keys:\n  {} >keys.jsonl\n  {} >keys.jsonl",
+        export(&format!(" --from BACKUP {moment}")),
+        export(" --from SNAPSHOT")
     ))
 }
 

@@ -125,8 +125,7 @@ impl Context {
             flags.text(flag.name).clone_into(value);
         }
         let has_endpoints = flags.is_changed("endpoints") && !flags.list("endpoints").is_empty();
-        let has_login = |url: &String| url.contains('@') && !url.starts_with("unix");
-        if flags.text("user").contains(':') || flags.list("endpoints").iter().any(has_login) {
+        if flags.text("user").contains(':') || super::has_login_in_url(&flags) {
             Err(NO_SECRETS.to_owned())
         } else if let Some((flag, _)) = values.iter().find(|(_, value)| value.starts_with("--")) {
             Err(format!("--{} lacks its value", flag.name))

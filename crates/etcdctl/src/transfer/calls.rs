@@ -3,8 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_client::{Client, Code, Error, Get, RpcError};
+use retcd_command_line::Failure;
 use tokio::time::Instant;
 
 use crate::failure;
@@ -13,11 +15,15 @@ use crate::session::Session;
 /// A call is retried for this many command timeouts: 30 s by default.
 const PATIENCE_TIMEOUTS: u32 = 6;
 const PAUSE: Duration = Duration::from_millis(100);
+/// The longest that a hung endpoint delays the start of a command.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Calls {
     client: Client,
     timeout: Duration,
     is_stopped: Cell<bool>,
+    /// The ID in the first response that was checked.
+    cluster: Cell<Option<u64>>,
 }
 
 impl Calls {
@@ -26,7 +32,7 @@ impl Calls {
     }
 
     pub(crate) fn with(client: Client, timeout: Duration) -> Self {
-        Calls { client, timeout, is_stopped: Cell::new(false) }
+        Calls { client, timeout, is_stopped: Cell::new(false), cluster: Cell::new(None) }
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -39,6 +45,36 @@ impl Calls {
             Err(error) if is_throttled(&error) => self.header(prefix).await,
             result => result,
         }
+    }
+
+    /// Fails if a response is from another cluster than the earlier ones.
+    pub(crate) fn check_cluster(&self, header: Option<ResponseHeader>) -> Result<(), Failure> {
+        let Some(id) = header.map(|header| header.cluster_id) else { return Ok(()) };
+        let first = self.cluster.get().unwrap_or(id);
+        self.cluster.set(Some(first));
+        if id == first {
+            return Ok(());
+        }
+        Err(Failure::error(&format!("the endpoints belong to two clusters, {first:x} and {id:x}")))
+    }
+
+    /// Checks the cluster of each endpoint that responds. Calls are spread over all endpoints, so
+    /// two clusters would each get a part of the keys.
+    pub(crate) async fn check_endpoints(
+        &self,
+        session: &Session,
+        prefix: &[u8],
+    ) -> Result<(), Failure> {
+        if session.endpoints().len() < 2 {
+            return Ok(());
+        }
+        let probe = async |endpoint: &String| {
+            let client = session.client_of(endpoint).ok()?;
+            let reply = client.range(count(prefix).serializable());
+            tokio::time::timeout(PROBE_TIMEOUT, reply).await.ok()?.ok()?.header
+        };
+        let headers = join_all(session.endpoints().iter().map(probe)).await;
+        headers.into_iter().try_for_each(|header| self.check_cluster(header))
     }
 
     /// The cluster's ID and current revision, for a user who may read only `prefix`.
@@ -80,8 +116,12 @@ impl Calls {
 }
 
 async fn header(client: &Client, prefix: &[u8]) -> Result<ResponseHeader, Error> {
-    let key = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
-    Ok(client.range(Get::key(key).count_only()).await?.header.unwrap_or_default())
+    Ok(client.range(count(prefix)).await?.header.unwrap_or_default())
+}
+
+/// The cheapest read that needs only the permission for `prefix`.
+fn count(prefix: &[u8]) -> Get {
+    Get::key(if prefix.is_empty() { vec![0] } else { prefix.to_vec() }).count_only()
 }
 
 /// The refusal by a rate limit ends with the time to wait. That by a quota begins in the same way.

@@ -23,7 +23,7 @@ const CONCURRENT_LEASES: usize = 64;
 #[derive(Default)]
 pub(crate) struct Source {
     pub(super) keys: Sorter,
-    pub(super) count: u64,
+    pub(crate) count: u64,
     /// Present if the keys are all that its prefix had.
     pub(crate) header: Option<Header>,
     pub(crate) cluster: Option<u64>,

@@ -155,7 +155,9 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes the steps whose keys are unchanged, in one transaction if possible.
-    pub(crate) async fn write(&self, batch: Vec<Entry>) -> Result<(), Failure> {
+    pub(crate) async fn write(&self, mut batch: Vec<Entry>) -> Result<(), Failure> {
+        // A member with lower limits makes the batch split.
+        batch.sort_by_key(|step| step.action() == Action::Delete);
         let mut pending = vec![batch];
         while let Some(mut batch) = pending.pop().filter(|_| !self.calls.is_stopped()) {
             let (request, mut is_in_doubt) = (transaction(&batch), false);
@@ -164,7 +166,11 @@ impl<'a> Writer<'a> {
                 is_in_doubt |= reply.as_ref().is_err_and(Error::may_have_happened);
                 reply
             });
-            match reply.await {
+            let reply = reply.await;
+            if let Ok(reply) = &reply {
+                self.calls.check_cluster(reply.header)?;
+            }
+            match reply {
                 Ok(reply) if reply.succeeded => {
                     for step in &batch {
                         self.add_written(step, reply.header);
@@ -195,7 +201,7 @@ impl<'a> Writer<'a> {
         for step in batch {
             size.add(step);
         }
-        let mut max = self.size_max.get();
+        let (mut max, mut reason) = (self.size_max.get(), "is too large for a transaction");
         match error.rpc()? {
             RpcError::LeaseNotFound => return Some("its lease has ended"),
             // Attaching a lease needs the permission for all its other keys.
@@ -209,11 +215,12 @@ impl<'a> Writer<'a> {
                     && error.message().contains("message larger than max") =>
             {
                 max.bytes = max.bytes.min(size.bytes / 2);
+                reason = "is too large for a transaction, or for --max-request-bytes";
             }
             _ => return None,
         }
         self.size_max.set(max);
-        Some("is too large for a transaction")
+        Some(reason)
     }
 
     /// Reads the keys of a failed transaction again, and returns the steps that can be retried.

@@ -95,8 +95,11 @@ fn export_snapshot(
         Moment::Time(_) => return Err(Failure::bad_args("--to-time needs a continuous backup")),
         Moment::BeforeDelete(deleted) => {
             let deletion = deleted.last(&reader, 0).map_err(|error| Failure::error(&error))?;
-            let none = || Failure::error(&format!("the snapshot has no deletion of {deleted}"));
-            deletion.ok_or_else(none)? - 1
+            let advice = "if it was saved before the deletion, omit --before-delete";
+            let none = format!("the snapshot has no deletion of {deleted}; {advice}");
+            let deletion = deletion.ok_or_else(|| Failure::error(&none))?;
+            warn_of_end(deletion, &format!("the snapshot has; {advice}"));
+            deletion - 1
         }
     };
     export(&reader, &Header { prefix: prefix.to_vec().into(), cluster: None, revision })
@@ -118,7 +121,18 @@ fn export_backup(invocation: &Invocation, prefix: &[u8], moment: &Moment) -> Res
     let (revision, cluster) = (restored.point.revision, Some(restored.history.cluster_id));
     let time = format_time(restored.point.time_ms);
     log::info("read a backup", &[("revision", &revision.to_string()), ("time", &time)]);
+    if matches!(moment, Moment::BeforeDelete(_)) {
+        warn_of_end(revision + 1, "the backup has; check that the backup ends after the accident");
+    }
     export(&open(restored.backend)?, &Header { prefix: prefix.to_vec().into(), cluster, revision })
+}
+
+/// A source that ends before the accident can still have an older, intended deletion.
+fn warn_of_end(deletion: i64, advice: &str) {
+    log::warn(
+        &format!("using the state before revision {deletion}, the last deletion that {advice}"),
+        &[],
+    );
 }
 
 fn open(backend: Arc<dyn Backend>) -> Result<Reader, Failure> {

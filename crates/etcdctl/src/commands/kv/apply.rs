@@ -53,6 +53,9 @@ impl Job<'_> {
         let plan = session.block_on(plan(&mut self.source, &self.target, options, preview))?;
         // A file without a header may have keys that share no prefix.
         let has_undo = !prefix.is_empty() || self.source.header.is_some();
+        if self.source.count == 0 {
+            self.heading += " The source has no keys.";
+        }
         let revision = std::mem::take(&mut self.source).header.map(|header| header.revision);
         if !is_json {
             say(&self.heading)?;

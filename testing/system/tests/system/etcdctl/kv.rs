@@ -127,7 +127,11 @@ fn leases_are_kept_in_their_cluster_and_granted_in_another() {
         // The undo reaches the destination, whatever the shell selects.
         let in_shell = tool.with_env("ETCDCTL_CONTEXT", "other");
         let undone = run_printed(&in_shell, &copied, "To undo", b"");
-        assert_ends(&undone, 0, "Restoring revision 1.\n! app/a  (skipped: has a lease)");
+        assert_ends(
+            &undone,
+            0,
+            "Restoring revision 1. The source has no keys.\n! app/a  (skipped: has a lease)",
+        );
     });
 }
 
@@ -170,6 +174,45 @@ fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
 
     tool.expect(&["compact", "6"]);
     assert_ends(&tool.run(&restore), 1, "etcdutl kv export app/ --from BACKUP --before-delete");
+}
+
+#[test]
+fn endpoints_of_two_clusters_are_refused_before_the_first_write() {
+    let ((first, here), (second, there)) = (start(&[]), start(&[]));
+    let both = etcdctl(&format!("{},{}", first.endpoint(), second.endpoint()));
+    let outcome = both.run_with_input(&["kv", "import", "-", "--yes"], &keys(400, 1));
+    assert_ends(&outcome, 1, "the endpoints belong to two clusters");
+    until_keys(&here, "ci/", 0);
+    until_keys(&there, "ci/", 0);
+}
+
+#[test]
+fn deletions_come_last_when_the_member_splits_a_transaction() {
+    let (_member, tool) = start(&["--max-txn-ops=1"]);
+    tool.expect(&["put", "new/z", "1"]);
+    tool.expect(&["put", "app/a", "1"]);
+    tool.expect(&["kv", "copy", "new/", "--dest-prefix=app/", "--delete", "--yes"]);
+    assert_eq!(tool.expect(&["get", "app/", "--prefix", "--rev=4"]), "app/a\n1\napp/z\n1\n");
+}
+
+#[test]
+fn a_younger_cluster_with_the_same_id_grants_new_leases() {
+    let (_member, tool) = start(&[]);
+    let lease = grant(&tool);
+    tool.expect(&["put", "app/a", "1", "--lease", &lease]);
+    let export = tool.expect(&["kv", "export", "app/"]);
+    tool.expect(&["lease", "revoke", &lease]);
+    let import = ["kv", "import", "-", "--leases", "--yes"];
+    assert_ends(&tool.run_with_input(&import, export.as_bytes()), 0, "its lease has ended");
+    let older = export.replace(r#""revision":2"#, r#""revision":900"#);
+    assert_ends(&tool.run_with_input(&import, older.as_bytes()), 0, "Done: 1 new");
+}
+
+#[test]
+fn a_login_in_an_endpoint_is_not_printed() {
+    let outcome = etcdctl("http://ops:hunter2@127.0.0.1:1").run(&["--debug", "kv", "export", "a"]);
+    assert_ends(&outcome, 128, "use --user");
+    assert!(!text(&outcome).contains("hunter2"));
 }
 
 #[test]

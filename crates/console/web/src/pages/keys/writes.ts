@@ -27,5 +27,9 @@ export async function deleteUnchanged(seen: Seen): Promise<void> {
   if (!reply.succeeded) throw new Error(CHANGED);
 }
 
-/** Whether a version was in the queue of a lock or an election: its key ends with the ID of its lease. */
-export const isQueued = ({ key, lease }: Seen): boolean => lease !== undefined && atob(key).endsWith(`/${BigInt(lease).toString(16)}`);
+/** Whether a version was in the queue of a lock, an election or a barrier. `is_queued` in the crate `key-file` has the same rule. */
+export function isQueued({ key, lease }: Seen): boolean {
+  if (lease === undefined) return false;
+  const id = BigInt(lease).toString(16);
+  return new RegExp(`/(${id}|(read|write|waiters)/([^/]*-${id}|\\d{19}))$`).test(atob(key));
+}
