@@ -24,11 +24,12 @@ pub fn memory_bytes_of(process: &Path) -> u64 {
 
 /// The machine's RAM, regardless of control groups.
 pub fn machine_memory_bytes() -> u64 {
-    std::fs::read_to_string("/proc/meminfo")
-        .ok()
-        .and_then(|text| mem_total(&text))
-        // Without /proc assume a small machine.
-        .unwrap_or(1 << 30)
+    // Without /proc assume a small machine.
+    known_machine_memory_bytes().unwrap_or(1 << 30)
+}
+
+pub(crate) fn known_machine_memory_bytes() -> Option<u64> {
+    mem_total(&std::fs::read_to_string("/proc/meminfo").ok()?)
 }
 
 fn mem_total(meminfo: &str) -> Option<u64> {

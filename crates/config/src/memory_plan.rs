@@ -74,6 +74,10 @@ pub struct MemoryPlan {
 impl MemorySettings {
     /// The memory that this process may use now. Reads the files of its control group.
     pub fn limit(&self) -> u64 {
+        // A guess at the host's size must not lower the flag.
+        if self.limit_bytes > 0 && crate::host::known_machine_memory_bytes().is_none() {
+            return self.limit_bytes;
+        }
         self.limit_within(crate::host::memory_bytes())
     }
 
