@@ -12,6 +12,7 @@ from control_plane import Object
 from release import CHART
 from rendering import REPOSITORY, VALUES, helm, member_pod, one, render, settings
 
+ALERTS = REPOSITORY / "docs/alerts.yml"
 # Arguments of --set, and a part of the message.
 REFUSED = {
     "replicaCount=0": "choose 1, 3 or 5",
@@ -90,6 +91,14 @@ class Rendering(unittest.TestCase):
                 file.write(example)
                 file.flush()
                 render(f"--values={file.name}")
+
+    def test_every_alert_of_the_manual_names_its_cluster(self) -> None:
+        objects = render("--set=metrics.enabled=true,metrics.prometheusRule.enabled=true", "--namespace=123")
+        [rendered], [source] = one(objects, "PrometheusRule")["spec"]["groups"], yaml.safe_load(ALERTS.read_text())["groups"]
+        self.assertEqual([rule["alert"] for rule in rendered["rules"]], [rule["alert"] for rule in source["rules"]])
+        for rule in rendered["rules"]:
+            self.assertIn('namespace="123",job="my-retcd"', rule["expr"])
+            self.assertEqual((rule["labels"]["namespace"], rule["labels"]["job"]), ("123", "my-retcd"))
 
     def test_neither_size_nor_restore_changes_the_pod(self) -> None:
         for values in ("replicaCount=1", "replicaCount=5", "restore.from=s3://a"):

@@ -10,7 +10,8 @@ spec:
       {{- $rules := include "retcd.render" (list . $rule.rules) | fromYamlArray }}
       {{- if $rule.defaultRules }}
       {{- $members := printf "namespace=\"%s\",job=\"%s\"" .Release.Namespace $fullname }}
-      {{- $text := .Files.Get "alerts.yaml" | replace "MEMBERS" $members | replace "SIZE" (toString .Values.replicaCount) }}
+      {{- $cluster := printf "namespace: %q, job: %q" .Release.Namespace $fullname }}
+      {{- $text := .Files.Get "alerts.yaml" | replace "MEMBERS" $members | replace "CLUSTER" $cluster | replace "SIZE" (toString .Values.replicaCount) }}
       {{- $rules = concat (fromYamlArray $text) $rules }}
       {{- end }}
       rules: {{- toYaml $rules | nindent 8 }}
