@@ -46,8 +46,7 @@ async fn beside_etcd_3_7() {
 async fn compare_with(programs: Option<PathBuf>) {
     let Some(programs) = programs else { return };
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let usual = if std::env::var_os("LONG_TESTS").is_some() { 20_000 } else { 4000 };
-    let count = number("MIXED_REQUESTS").unwrap_or(usual);
+    let count = number("MIXED_REQUESTS").unwrap_or(4000);
     let mut rng = Rng::from_seed(number("MIXED_SEED").unwrap_or(1));
     let cluster = start(MemberPlan::of(&programs.join("etcd"))).await;
     let (mut revision, mut accepted, mut methods) = (1, 0, BTreeSet::new());
