@@ -6,12 +6,13 @@ import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from itertools import count
 from pathlib import Path
 from threading import Event
 from typing import Any
 
+from clients import undisturbed
 from hosts import ADDRESSES, Host, wait_until
 from network import Network
 from pages import Block
@@ -63,6 +64,10 @@ class Lab:
         endpoints = ",".join(f"https://{ADDRESSES[name]}:2379" for name in members)
         return f"/opt/tools/usr/bin/etcdctl --endpoints {endpoints} --cacert pki/ca.crt --cert pki/{user}.crt --key pki/{user}.key"
 
+    def plaintext_etcdctl(self) -> str:
+        """The workstation's etcdctl, for a cluster without TLS."""
+        return "/opt/tools/usr/bin/etcdctl --endpoints " + ",".join(f"{ADDRESSES[name]}:2379" for name in MEMBERS)
+
     def ask(self, member: str, command: str) -> str:
         """The output of an etcdctl command by root."""
         result = self.workstation.run(f"{self.etcdctl('root', member)} --command-timeout 30s {command}")
@@ -79,16 +84,20 @@ class Lab:
             self.acknowledged.add(key)
         return is_acknowledged
 
+    def undisturbed(self, members: Sequence[str] = MEMBERS) -> AbstractContextManager[None]:
+        """Keeps the application's lock, registration and watch running, and checks them."""
+        return undisturbed(self.workstation, self.etcdctl("app", *members))
+
     @contextmanager
     def writing(self) -> Iterator[None]:
-        """Keeps the application writing in the background."""
+        """Like `undisturbed`, and the application also writes keys that `check` looks for."""
         stop, before = Event(), len(self.acknowledged)
 
         def write() -> None:
             while not stop.wait(0.1):
                 self.try_put(*MEMBERS)
 
-        with ThreadPoolExecutor() as pool:
+        with self.undisturbed(), ThreadPoolExecutor() as pool:
             writer = pool.submit(write)
             try:
                 yield

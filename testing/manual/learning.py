@@ -10,7 +10,21 @@ from pathlib import Path
 import transcript
 from hosts import Host, wait_until
 from lab import Lab
-from pages import AUTH, CONFIGURATION, CONTEXTS, COORDINATION, CURL, FIRST_STEPS, GUIDE, INSPECTING, LOCKS, PREFIXES, README, REPOSITORY
+from pages import (
+    AUTH,
+    CONFIGURATION,
+    CONTEXTS,
+    COORDINATION,
+    CURL,
+    FIRST_STEPS,
+    GUIDE,
+    INSPECTING,
+    LOCKS,
+    PREFIXES,
+    README,
+    REPOSITORY,
+    TEST_MEMBER,
+)
 
 PROGRAMS = Path(os.environ["PROGRAMS"])
 FAKE_CARGO = """
@@ -32,6 +46,9 @@ def readme(lab: Lab) -> None:
     host.type(f"({server.commands}) &")
     wait_until("the console is served", lambda: host.succeeds("curl --fail http://localhost:2379/console/"))
     assert host.type(client.commands).endswith("greeting\nhello\n")
+    host.type("PATH=$PWD/target/release:$PATH")
+    for example in transcript.examples(*README.under("retcd", language="console")):
+        transcript.assert_resembles(example.output, host.type(example.command))
     assert tests.commands.strip() in (REPOSITORY / ".ci/run").read_text(), "CI does not run the README's test command"
 
 
@@ -51,6 +68,10 @@ def guide(lab: Lab) -> None:
         print(f"  {page.path}", flush=True)
         with member(host, start):
             transcript.follow(host, page.under("", language="console"))
+
+    host.file("with-etcd").write_text(TEST_MEMBER.sample("A disposable member", "bash"))
+    transcript.follow(host, TEST_MEMBER.under("A disposable member", language="console"))
+    assert not host.succeeds("pgrep -x etcd"), "the member has outlived the test"
 
     host.file("etcd.yaml").write_text(CONFIGURATION.sample("Configuration", "yaml"))
     with member(host, "etcd --config-file etcd.yaml"):

@@ -5,6 +5,7 @@ import re
 import shutil
 
 import control_plane
+from clients import undisturbed
 from deployment import configure, rebuild, revision
 from hosts import ADDRESSES, wait_until
 from lab import MEMBERS, Lab
@@ -68,14 +69,15 @@ def refuse_lost_hold(lab: Lab) -> None:
 
 def migration(lab: Lab) -> None:
     deploy_etcd(lab)
-    lab.follow(CHECKLIST.under("1.", "2."))
-    report = lab["m1"].type(f"/opt/retcd/usr/bin/{CHECK.sample('Pre-flight', 'sh')}")
-    assert_resembles(CHECK.sample("Pre-flight"), report)
-    shutil.copy(lab["m1"].file("snapshot.db"), lab.workstation.file("snapshot.db"))
-    in_snapshot, snapshot_revision = set(lab.acknowledged), revision(lab)
-    try_shadow(lab)
+    with lab.undisturbed():
+        lab.follow(CHECKLIST.under("1.", "2."))
+        report = lab["m1"].type(f"/opt/retcd/usr/bin/{CHECK.sample('Pre-flight', 'sh')}")
+        assert_resembles(CHECK.sample("Pre-flight"), report)
+        shutil.copy(lab["m1"].file("snapshot.db"), lab.workstation.file("snapshot.db"))
+        in_snapshot, snapshot_revision = set(lab.acknowledged), revision(lab)
+        try_shadow(lab)
 
-    refuse_lost_hold(lab)
+        refuse_lost_hold(lab)
     for name in MEMBERS:
         lab[name].type("truncate -s -1 /etc/default/etcd")
     for steps, retcd_members in (["4.", "5."], 3), (["Roll back"], 0), (["4.", "5.", "6."], 3):
@@ -124,10 +126,13 @@ def old_etcd(lab: Lab) -> None:
         shutil.copy(os.environ["ETCD_34"], lab[name].file("/usr/bin/etcd"))
     lab.follow(BOOTSTRAP.under("Static bootstrap"))
     lab["m1"].type("until etcdctl put color red; do sleep 1; done; curl --fail -X PUT 127.0.0.1:2379/v2/keys/old/a -d value=1")
-    lab.follow(VERSIONS.under("Keys of the v2", "etcd 3.4"))
+    with undisturbed(lab.workstation, lab.plaintext_etcdctl()):
+        lab.follow(VERSIONS.under("Keys of the v2"))
+    lab.follow(VERSIONS.under("etcd 3.4"))
     lab["m1"].type("until etcdctl endpoint health --cluster; do sleep 1; done")
     assert lab.follow(MIXED.under("Mixed"), on=["m1"]).count("Release") == 3
     assert lab["m3"].type("etcdctl get color") == "color\nred\n"
     lab["m1"].type("until etcdctl downgrade validate 3.6; do sleep 1; done")
-    lab.follow(VERSIONS.under("Return to 3.6"))
+    with undisturbed(lab.workstation, lab.plaintext_etcdctl()):
+        lab.follow(VERSIONS.under("Return to 3.6"))
     assert "Server version 3.6.0" in lab["m1"].run("etcdctl snapshot save snapshot.db").stdout

@@ -6,6 +6,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from clients import undisturbed
 from deployment import configure, copy_archives, deploy
 from hosts import ADDRESSES, TIMEOUT_SECONDS, wait_until
 from lab import MEMBERS, Lab
@@ -40,11 +41,11 @@ def production(lab: Lab) -> None:
     with lab.writing():
         lab.follow(UPGRADE.under("Upgrade"))
         lab.follow(ENCRYPTION.under("Encryption at rest"))
-    wait_until("the files are encrypted", lambda: lab["m1"].run("grep -rq value-of- /var/lib/etcd").returncode == 1)
-    lab.follow(ENCRYPTION.under("Enable, rotate"))
-    assert lab["m1"].type("wc -l </etc/etcd/data.key") == "2\n"
-    lab.follow(DISK_SPACE.under("Database full"))
-    assert "builds/" in lab.follow(LIMITS.under("Quotas"), on=["m1"])
+        wait_until("the files are encrypted", lambda: lab["m1"].run("grep -rq value-of- /var/lib/etcd").returncode == 1)
+        lab.follow(ENCRYPTION.under("Enable, rotate"))
+        assert lab["m1"].type("wc -l </etc/etcd/data.key") == "2\n"
+        lab.follow(DISK_SPACE.under("Database full"))
+        assert "builds/" in lab.follow(LIMITS.under("Quotas"), on=["m1"])
     monitor(lab)
     lab.check()
     stand_by(lab)
@@ -54,13 +55,15 @@ def stand_by(lab: Lab) -> None:
     issue, start = STANDBY.under("Set up")
     lab.follow([issue])
     configure(lab, "m4")
-    lab.follow([start])
+    with lab.undisturbed():
+        lab.follow([start])
     lab.check(observers=["m4"])
     lab.destroy(*MEMBERS)
     lab.follow(STANDBY.under("Failover"))
     lab.check(["m4"])
     configure(lab, "m2", "m3")
-    lab.follow(STANDBY.under("Grow back"))
+    with lab.undisturbed(["m4"]):
+        lab.follow(STANDBY.under("Grow back"))
     lab.check(["m2", "m3", "m4"])
 
 
@@ -97,12 +100,14 @@ def grow(lab: Lab) -> None:
     for name in MEMBERS:
         lab[name].type("dpkg -i retcd_*.deb")
     assert lab["m1"].succeeds("systemctl enable --now etcd; etcdctl put color red")
-    lab.follow(GROW.under("Grow"))
+    with undisturbed(lab["m1"], "etcdctl"):
+        lab.follow(GROW.under("Grow"))
     assert lab["m3"].run("etcdctl get color").stdout == "color\nred\n"
     assert lab["m3"].run("etcdctl member list").stdout.count(", false\n") == 3
 
     lab.follow(AUTH.under("Authentication and"), on=["m1"])
-    lab.follow(LOST_CREDENTIALS.under("Lost password"), PASSWORD="changed")
+    with undisturbed(lab.workstation, f"{lab.plaintext_etcdctl()} --user alice:pass"):
+        lab.follow(LOST_CREDENTIALS.under("Lost password"), PASSWORD="changed")
     for name in MEMBERS:
         assert lab[name].succeeds("etcdctl --user root:changed user list")
         assert not lab[name].succeeds("etcdctl --user root:secret user list")
@@ -110,17 +115,18 @@ def grow(lab: Lab) -> None:
 
 def membership(lab: Lab) -> None:
     deploy(lab)
-    lab["m3"].type("systemctl stop etcd")
-    [doctor] = DOCTOR.under("etcdctl doctor")
-    wait_until("m3 is missed", lambda: "member-down" in lab["m1"].type(f"! {doctor.commands} true"))
-    assert_resembles(DOCTOR.sample("etcdctl doctor"), lab["m1"].type(f"! {doctor.commands} true"))
+    with lab.undisturbed():
+        lab["m3"].type("systemctl stop etcd")
+        [doctor] = DOCTOR.under("etcdctl doctor")
+        wait_until("m3 is missed", lambda: "member-down" in lab["m1"].type(f"! {doctor.commands} true"))
+        assert_resembles(DOCTOR.sample("etcdctl doctor"), lab["m1"].type(f"! {doctor.commands} true"))
 
-    lab["m3"].change_address("10.0.0.4")
-    issue, *update = MEMBERSHIP.under("Change a host")
-    lab.workstation.type(f"{issue.commands.strip()} m3.example.com; echo 10.0.0.4 m3.example.com >>/etc/hosts")
-    copy_archives(lab, "m3")
-    lab.follow(update)
-    lab["m1"].type("until etcdctl endpoint health --cluster; do sleep 1; done")
+        lab["m3"].change_address("10.0.0.4")
+        issue, *update = MEMBERSHIP.under("Change a host")
+        lab.workstation.type(f"{issue.commands.strip()} m3.example.com; echo 10.0.0.4 m3.example.com >>/etc/hosts")
+        copy_archives(lab, "m3")
+        lab.follow(update)
+        lab["m1"].type("until etcdctl endpoint health --cluster; do sleep 1; done")
     by_name = lab.etcdctl("app", "m3").replace(ADDRESSES["m3"], "m3.example.com")
     assert lab.workstation.succeeds(f"{by_name} put app/moved yes")
 
@@ -142,7 +148,8 @@ def object_store(lab: Lab) -> None:
                 "admin policy attach store backup --user YOUR_KEY",
             ):
                 subprocess.run(host.in_network("mc", *command.split()), cwd=home, env=variables, check=True, timeout=TIMEOUT_SECONDS)
-            output = lab.follow(BACKUP.under("Back up to S3"), AWS_REGION=f"AWS_ENDPOINT_URL=http://{url}\nAWS_REGION")
+            with lab.undisturbed():
+                output = lab.follow(BACKUP.under("Back up to S3"), AWS_REGION=f"AWS_ENDPOINT_URL=http://{url}\nAWS_REGION")
             assert "all can be read" in output, output
             lab.ask("m1", "doctor")
         finally:

@@ -65,6 +65,7 @@ PAGES = [
     ENCRYPTION := Page("docs/secure/encryption.md"),
     GUIDE := Page("docs/develop/guide.md"),
     COORDINATION := Page("docs/develop/coordination.md"),
+    TEST_MEMBER := Page("docs/develop/test-member.md"),
     CURL := Page("docs/develop/curl.md"),
     INSPECTING := Page("docs/operate/inspecting-keys.md"),
     PREFIXES := Page("docs/operate/prefixes.md"),

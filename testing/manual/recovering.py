@@ -2,6 +2,7 @@
 
 import shutil
 
+from clients import LOCK, Clients
 from deployment import configure, deploy, rebuild, revision, wait_for_backup
 from hosts import wait_until
 from lab import MEMBERS, Lab
@@ -10,22 +11,8 @@ from pages import ENCRYPTION, RECOVERY, VARIANTS
 
 def recovery(lab: Lab) -> None:
     deploy(lab)
-
-    def assert_is_back() -> None:
-        assert lab.acknowledged | {"app/greeting"} <= set(lab.ask("m2", "get --prefix app/").split())
-
-    restore_prefix, restore_key = RECOVERY.under("Deleted")
-    lab.ask("m1", "del app/greeting")
-    lab.follow([restore_key], REVISION=str(revision(lab)))
-    assert lab.ask("m2", "get app/greeting") == "app/greeting\nhello\n"
-    lab.ask("m1", "del --prefix app/")
-    lab.follow([restore_prefix])
-    assert_is_back()
-    lab.ask("m1", "del --prefix app/")
-    lab.ask("m1", f"compact {revision(lab)}")
-    wait_for_backup(lab)
-    lab.follow(RECOVERY.under("Point-in-time"))
-    assert_is_back()
+    restore_keys(lab)
+    release_lock(lab)
 
     with lab.writing():
         lab.destroy("m3")
@@ -42,6 +29,39 @@ def recovery(lab: Lab) -> None:
     lab.ask("m1", "doctor")
 
 
+def restore_keys(lab: Lab) -> None:
+    lab.ask("m1", "del app/greeting")
+    deletion = revision(lab)
+    with lab.undisturbed():
+        lab.follow(RECOVERY.under("A deleted or overwritten key"), REVISION=str(deletion))
+    assert lab.ask("m2", "get app/greeting") == "app/greeting\nhello\n"
+
+    for recipe in "A deleted prefix", "Point-in-time":
+        # The deleted state has a lock and a registration, which must not return beside the new ones.
+        former = Clients(lab.workstation, lab.etcdctl("app", *MEMBERS))
+        former.kill()
+        assert LOCK in lab.ask("m1", "del --prefix app/ --prev-kv")
+        if recipe == "Point-in-time":
+            lab.ask("m1", f"compact {revision(lab)}")
+            wait_for_backup(lab)
+        with lab.undisturbed():
+            lab.follow(RECOVERY.under(recipe))
+        assert lab.acknowledged | {"app/greeting"} <= set(lab.ask("m2", "get --prefix app/").split())
+
+
+def release_lock(lab: Lab) -> None:
+    """A client that hangs holds a lock, and its lease outlasts the test."""
+    lease = lab.ask("m1", "lease grant 3600").split()[1]
+    lab.ask("m1", f"put locks/report/{lease.lstrip('0')} '' --lease {lease}")
+    lab["m1"].type("etcdctl lock locks/report -- true & waiter=$!")
+    find, revoke = RECOVERY.under("A stuck lock")
+    with lab.undisturbed():
+        wait_until("the lock has a waiter", lambda: "waits" in lab.follow([find]))
+        [holder] = (line for line in lab.follow([find]).splitlines() if line.startswith("holds"))
+        lab.follow([revoke], LEASE=holder.split()[-1])
+        lab["m1"].type("wait $waiter")
+
+
 def recovery_variants(lab: Lab) -> None:
     deploy(lab)
     lab.ask("m1", "snapshot save snapshot.db")
@@ -56,7 +76,8 @@ def recovery_variants(lab: Lab) -> None:
     merge_wal, separate_wal = VARIANTS.under("Separate WAL")
     for name in MEMBERS:
         lab[name].type("install -d -o etcd /var/lib/etcd/wal; echo ETCD_WAL_DIR=/var/lib/etcd/wal >>/etc/default/etcd")
-    lab.follow([separate_wal])
+    with lab.undisturbed():
+        lab.follow([separate_wal])
 
     pack, plain = VARIANTS.under("Several survivors")
     for recover in plain, *VARIANTS.under("Encrypted"):

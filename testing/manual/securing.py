@@ -19,13 +19,21 @@ assert dcs.attempt_to_acquire_leader()
 
 def credentials(lab: Lab) -> None:
     deploy(lab)
+    with lab.undisturbed():
+        manage_users(lab)
+        change_ca(lab)
+    lab["m1"].type("systemctl restart etcd; systemctl start etcd-backup")
+    lab.check()
+
+
+def manage_users(lab: Lab) -> None:
     assert lab.follow(TLS.under("TLS and mTLS")) == "app/greeting\nhello\n"
     lab.follow(BACKUP.under("Snapshots"))
     lab["m1"].type("etcdutl snapshot status /var/backups/etcd/*.db")
     use_gateway(lab)
 
     lab.follow(AUTH.under("Add a user"))
-    put = f"{lab.etcdctl('billing', *MEMBERS)} put billing/a 1"
+    put = put_as_billing(lab)
     assert lab.workstation.succeeds(put)
     revoke, install = TLS.under("Revoke")
     lab.follow([revoke])
@@ -38,6 +46,9 @@ def credentials(lab: Lab) -> None:
     lab.follow(LOST_CREDENTIALS.under("Lost key"))
     assert "billing" in lab.ask("m1", "user list")
 
+
+def change_ca(lab: Lab) -> None:
+    put = put_as_billing(lab)
     lab.workstation.type("rm ca.key; issue_user billing || true")
     assert lab.workstation.succeeds(put), "a failed renewal destroys the old certificate"
     create, install, drop_old = TLS.under("Change the CA")
@@ -50,8 +61,10 @@ def credentials(lab: Lab) -> None:
     distribute(lab, "ca.crt")
     lab.follow([install])
     assert not lab.workstation.succeeds(put), "the old CA is still trusted"
-    lab["m1"].type("systemctl restart etcd; systemctl start etcd-backup")
-    lab.check()
+
+
+def put_as_billing(lab: Lab) -> str:
+    return f"{lab.etcdctl('billing', *MEMBERS)} put billing/a 1"
 
 
 def distribute(lab: Lab, file: str) -> None:
