@@ -21,7 +21,20 @@ use crate::{Client, Error, namespace};
 
 /// A single watch, which resumes after a lost connection without missing or repeating events. Ends when it is dropped.
 ///
-/// A slow reader does not hold up others and costs a bounded amount of memory: see [`Self::next`].
+/// - **Revisions.** The events of a revision arrive together, also if the server has split them
+///   into fragments.
+/// - **Quiet watches.** The client requests progress every 3 s, so a watch without events resumes
+///   from a recent revision and survives compactions. The member must run retcd, or etcd 3.4.31,
+///   3.5.13 or later. With an older one, `CachedMirror::reached` may read all keys again.
+/// - **Slow readers.** All subscriptions of a client share one stream. When 64 responses wait for
+///   a reader, its watch is canceled at the server, and resumed once they are read. Other watches
+///   are not affected.
+/// - **Errors.** A watch ends with `Compacted` if its next events are compacted, with `NoLeader`
+///   if the client was made with `needing_leader`, or with `PermissionDenied`. As in etcd, the
+///   permission is checked only when a watch starts or resumes.
+///
+/// A subscription is also a `Stream` of the `futures` crate. [`Client::watcher`] gives access to
+/// every response of the server.
 #[derive(Debug)]
 pub struct Subscription {
     pub(crate) slot: Arc<Slot>,

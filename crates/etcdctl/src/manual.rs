@@ -5,15 +5,16 @@ use retcd_testkit::{Manual, generated_man_pages, generated_page};
 
 use crate::commands::ROOT;
 
-const EXIT_CODES: [(&str, &str); 10] = [
-    ("0", "success"),
+const EXIT_CODES: [(&str, &str); 11] = [
+    ("0", "success; as in etcd, also an unknown subcommand of etcd's groups, such as `member`"),
     ("1", "the request failed, or the command line is invalid"),
     ("2", "no connection, or a lease request failed"),
-    ("3", "invalid standard input"),
+    ("3", "invalid standard input, or an invalid file for `kv import`"),
     ("4", "unsupported flag value or output format"),
     ("5", "the server canceled a watch, or a snapshot could not be saved"),
     ("6", "`doctor` or `status` found warnings"),
     ("7", "`doctor` or `status` found a critical problem"),
+    ("8", "`--dry-run` of a `kv` command found changes"),
     ("128", "invalid arguments"),
     ("other", "exit code of the command that `lock` has run"),
 ];

@@ -71,6 +71,15 @@ pub struct Resolver {
 
 /// A channel to the endpoints of a service. They are followed as long as this or one of its
 /// channels exists.
+///
+/// - Changes arrive through a watch. While the cluster is unreachable, the last known endpoints
+///   remain in use.
+/// - Calls go only to ready connections, and a call that a draining server refuses is sent to
+///   another. Lost connections are redialed with pauses of up to 5 s.
+/// - A server that hangs gets calls until its lease expires. Set a deadline with tonic's
+///   `Request::set_timeout`, which also covers a streamed response.
+/// - If no endpoint is registered, calls wait until their deadline. If none is reachable, they fail
+///   with `Unavailable`.
 #[derive(Debug)]
 pub struct BalancedChannel {
     channel: ServiceChannel,

@@ -20,7 +20,7 @@ pub(super) const COMMAND: Command = Command {
         Flag::bool("prefix", "delete the keys that begin with <key>"),
         Flag::bool("prev-kv", "return the deleted keys and values"),
         Flag::bool("from-key", "delete the keys from <key> on, in byte order"),
-        Flag::bool("range", "delete a range of keys without the delay"),
+        Flag::bool("range", "delete a range of keys without the 2 s pause"),
     ],
     ..Command::new("del", "kv", Action::Run(run))
 };

@@ -60,7 +60,7 @@ fn describe(permission: Permission) -> &'static str {
         Permission::RootOrMember => "a token with the root role, or membership",
         Permission::Member => "membership",
         Permission::MemberUnlessUpgrading => {
-            "membership, unless a member of retcd 0.2.2 or older is connected"
+            "membership, except [in an upgrade](../operate/upgrade.md#earlier-releases)"
         }
         Permission::TransferId => "the random ID from `DatabaseOpen`",
         Permission::JoinToken => "a join token, or peer mTLS",
