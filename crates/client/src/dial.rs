@@ -80,7 +80,12 @@ impl Address {
     /// # Errors
     /// [`Error::BadEndpoint`] for anything else.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
-        let bad = || Error::BadEndpoint(format!("endpoint {text:?} is not an address"));
+        let bad = || {
+            // A login may contain a password.
+            let shown =
+                text.rsplit_once('@').map_or_else(|| text.to_owned(), |it| format!("…@{}", it.1));
+            Error::BadEndpoint(format!("endpoint {shown:?} is not an address"))
+        };
         let (scheme, rest) = text.trim().split_once(':').unwrap_or_default();
         let is_scheme = ["http", "https", "unix", "unixs"].contains(&&*scheme.to_ascii_lowercase());
         let lowered = format!("{}:{rest}", scheme.to_ascii_lowercase());

@@ -139,9 +139,10 @@ fn import(invocation: &Invocation) -> Result<(), Failure> {
     let mut target =
         Target { calls: &calls, header: ResponseHeader::default(), new_prefix, is_source: None };
     target.header = first_header(&session, &calls, &target.prefix(&source))?;
-    // A new cluster with the same names and URLs has the same ID, but a lower revision.
+    // With a lower revision, the same ID is a new cluster with the same URLs, or a restored one.
     let is_reached = source.header.as_ref().is_none_or(|it| it.revision <= target.header.revision);
-    target.is_source = source.cluster.map(|id| id == target.header.cluster_id && is_reached);
+    let has_same_id = source.cluster.map(|id| id == target.header.cluster_id);
+    target.is_source = has_same_id.filter(|&is_same| !is_same || is_reached);
     let heading = match &source.header {
         Some(Header { prefix, revision, .. }) => {
             format!("Importing {name}: '{}' at revision {revision}.", printable(prefix))
@@ -254,11 +255,11 @@ fn first_header(
     calls: &Calls,
     prefix: &[u8],
 ) -> Result<ResponseHeader, Failure> {
-    session.block_on(calls.check_endpoints(session, prefix))?;
-    let header = session.block_on(calls.first_header(prefix));
-    let header = header.map_err(|error| denied(&error, "read", prefix))?;
-    calls.check_cluster(Some(header))?;
-    Ok(header)
+    let header = async {
+        calls.check_endpoints(session, prefix).await?;
+        calls.first_header(prefix).await
+    };
+    session.block_on(header).map_err(|error| denied(&error, "read", prefix))
 }
 
 fn header_at(now: &ResponseHeader, prefix: &[u8], revision: Option<i64>) -> Header {

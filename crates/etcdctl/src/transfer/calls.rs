@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_client::{Client, Code, Error, Get, RpcError};
-use retcd_command_line::Failure;
 use tokio::time::Instant;
 
 use crate::failure;
@@ -41,21 +40,23 @@ impl Calls {
 
     /// The first call of a command. It fails as quickly as `get` does.
     pub(crate) async fn first_header(&self, prefix: &[u8]) -> Result<ResponseHeader, Error> {
-        match header(&self.client, prefix).await {
+        match self.header_from(&self.client, prefix).await {
             Err(error) if is_throttled(&error) => self.header(prefix).await,
             result => result,
         }
     }
 
     /// Fails if a response is from another cluster than the earlier ones.
-    pub(crate) fn check_cluster(&self, header: Option<ResponseHeader>) -> Result<(), Failure> {
+    pub(crate) fn check_cluster(&self, header: Option<ResponseHeader>) -> Result<(), Error> {
         let Some(id) = header.map(|header| header.cluster_id) else { return Ok(()) };
         let first = self.cluster.get().unwrap_or(id);
         self.cluster.set(Some(first));
         if id == first {
             return Ok(());
         }
-        Err(Failure::error(&format!("the endpoints belong to two clusters, {first:x} and {id:x}")))
+        Err(Error::BadEndpoint(format!(
+            "the endpoints belong to two clusters, {first:x} and {id:x}"
+        )))
     }
 
     /// Checks the cluster of each endpoint that responds. Calls are spread over all endpoints, so
@@ -64,7 +65,7 @@ impl Calls {
         &self,
         session: &Session,
         prefix: &[u8],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         if session.endpoints().len() < 2 {
             return Ok(());
         }
@@ -79,7 +80,13 @@ impl Calls {
 
     /// The cluster's ID and current revision, for a user who may read only `prefix`.
     pub(crate) async fn header(&self, prefix: &[u8]) -> Result<ResponseHeader, Error> {
-        self.retry(async |client| header(client, prefix).await).await
+        self.retry(async |client| self.header_from(client, prefix).await).await
+    }
+
+    async fn header_from(&self, client: &Client, prefix: &[u8]) -> Result<ResponseHeader, Error> {
+        let header = client.range(count(prefix)).await?.header;
+        self.check_cluster(header)?;
+        Ok(header.unwrap_or_default())
     }
 
     /// `call` must be harmless to repeat. Its timeout doubles each time that it is exceeded.
@@ -113,10 +120,6 @@ impl Calls {
     pub(crate) fn is_stopped(&self) -> bool {
         self.is_stopped.get()
     }
-}
-
-async fn header(client: &Client, prefix: &[u8]) -> Result<ResponseHeader, Error> {
-    Ok(client.range(count(prefix)).await?.header.unwrap_or_default())
 }
 
 /// The cheapest read that needs only the permission for `prefix`.

@@ -242,8 +242,10 @@ impl<'a> Existing<'a> {
         is_due: impl Fn(&[u8]) -> bool,
     ) -> Result<Option<KeyValue>, Failure> {
         while self.page.as_slice().is_empty() && !self.pages.is_done() {
-            match self.calls.retry(async |client| self.pages.next_with(client).await).await {
-                Ok(page) => self.page = page.unwrap_or_default().kvs.into_iter(),
+            let page = self.calls.retry(async |client| self.pages.next_with(client).await).await;
+            let page = page.map(Option::unwrap_or_default);
+            match page.and_then(|page| self.calls.check_cluster(page.header).map(|()| page)) {
+                Ok(page) => self.page = page.kvs.into_iter(),
                 Err(Error::Rpc(RpcError::Compacted)) => self.pages.unpin(),
                 Err(error) => return Err(failure::request(&error)),
             }

@@ -90,6 +90,7 @@ impl<'a> Scan<'a> {
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Record>>, Error> {
         let page = self.calls.retry(async |client| self.pages.next_with(client).await).await?;
         let Some(page) = page else { return Ok(None) };
+        self.calls.check_cluster(page.header)?;
         self.progress.set_total(self.count + page.count.unsigned_abs());
         self.count += page.kvs.len() as u64;
         self.progress.set(self.count);

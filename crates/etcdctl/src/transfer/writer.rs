@@ -75,6 +75,8 @@ pub(crate) struct Writer<'a> {
     calls: &'a Calls,
     /// Lowered when the cluster refuses a transaction for its size.
     size_max: Cell<BatchSize>,
+    /// Whether a key could not be written. It may be the successor of a key that is to be deleted.
+    has_refusal: Cell<bool>,
     pub(crate) outcome: RefCell<Outcome>,
 }
 
@@ -95,11 +97,16 @@ pub(crate) fn denied(error: &Error, permission: &str, prefix: &[u8]) -> Failure 
 
 impl<'a> Writer<'a> {
     pub(crate) fn new(calls: &'a Calls) -> Self {
-        Writer { calls, size_max: Cell::new(BatchSize::MAX), outcome: RefCell::default() }
+        Writer {
+            calls,
+            size_max: Cell::new(BatchSize::MAX),
+            has_refusal: Cell::new(false),
+            outcome: RefCell::default(),
+        }
     }
 
     /// Applies a plan, until the calls are stopped. It waits for the transactions in flight also
-    /// after an error, so that none takes effect after the command has ended.
+    /// after an error, so that the outcome includes them.
     pub(crate) async fn apply(&self, plan: &Plan) -> Result<(), Failure> {
         let all = [Action::Create, Action::Overwrite, Action::Delete];
         let (puts, deletions) = all.split_at(2);
@@ -160,17 +167,21 @@ impl<'a> Writer<'a> {
         batch.sort_by_key(|step| step.action() == Action::Delete);
         let mut pending = vec![batch];
         while let Some(mut batch) = pending.pop().filter(|_| !self.calls.is_stopped()) {
+            if self.has_refusal.get() {
+                for step in batch.extract_if(.., |step| step.action() == Action::Delete) {
+                    self.add_conflict(&step, "is not deleted, because a write was refused")?;
+                }
+                if batch.is_empty() {
+                    continue;
+                }
+            }
             let (request, mut is_in_doubt) = (transaction(&batch), false);
             let reply = self.calls.retry(async |client| {
                 let reply = client.txn(request.clone()).await;
                 is_in_doubt |= reply.as_ref().is_err_and(Error::may_have_happened);
-                reply
+                reply.and_then(|reply| self.calls.check_cluster(reply.header).map(|()| reply))
             });
-            let reply = reply.await;
-            if let Ok(reply) = &reply {
-                self.calls.check_cluster(reply.header)?;
-            }
-            match reply {
+            match reply.await {
                 Ok(reply) if reply.succeeded => {
                     for step in &batch {
                         self.add_written(step, reply.header);
@@ -184,6 +195,7 @@ impl<'a> Writer<'a> {
                     let reason =
                         self.refusal(&error, &batch).ok_or_else(|| failure::request(&error))?;
                     if let [step] = &batch[..] {
+                        self.has_refusal.set(true);
                         self.add_conflict(step, reason)?;
                     } else {
                         let second = batch.split_off(batch.len() / 2);
@@ -231,8 +243,10 @@ impl<'a> Writer<'a> {
         is_in_doubt: bool,
     ) -> Result<Vec<Entry>, Failure> {
         let read = async |step: Entry| {
-            let reply =
-                self.calls.retry(async |client| client.range(Get::key(step.key.clone())).await);
+            let reply = self.calls.retry(async |client| {
+                let reply = client.range(Get::key(step.key.clone())).await?;
+                self.calls.check_cluster(reply.header).map(|()| reply)
+            });
             reply.await.map(|reply| (step, reply)).map_err(|error| failure::request(&error))
         };
         let mut replies = pin!(stream::iter(batch).map(read).buffered(CONCURRENT_CALLS));

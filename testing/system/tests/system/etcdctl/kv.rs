@@ -196,6 +196,17 @@ fn deletions_come_last_when_the_member_splits_a_transaction() {
 }
 
 #[test]
+fn nothing_is_deleted_after_a_refused_write() {
+    let (_member, tool) = start(&["--max-request-bytes=10000"]);
+    tool.expect(&["put", "ci/old", "1"]);
+    let large = format!(r#"{{"key":"ci/successor","value":"{}"}}"#, "v".repeat(10_000));
+    let input = format!(r#"{{"prefix":"ci/","revision":1}} {large} {{"count":1}}"#);
+    let import = ["kv", "import", "-", "--delete", "--yes"];
+    assert_ends(&tool.run_with_input(&import, input.as_bytes()), 1, "ci/old  (is not deleted");
+    until_keys(&tool, "ci/", 1);
+}
+
+#[test]
 fn a_younger_cluster_with_the_same_id_grants_new_leases() {
     let (_member, tool) = start(&[]);
     let lease = grant(&tool);
@@ -213,6 +224,8 @@ fn a_login_in_an_endpoint_is_not_printed() {
     let outcome = etcdctl("http://ops:hunter2@127.0.0.1:1").run(&["--debug", "kv", "export", "a"]);
     assert_ends(&outcome, 128, "use --user");
     assert!(!text(&outcome).contains("hunter2"));
+    let mirror = etcdctl("127.0.0.1:1").run(&["make-mirror", "http://ops:hunter2@127.0.0.1:1"]);
+    assert!(text(&mirror).contains("…@127.0.0.1:1"), "{}", text(&mirror));
 }
 
 #[test]
