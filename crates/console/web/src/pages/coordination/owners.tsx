@@ -72,7 +72,7 @@ export function Opener({ name, opened, onOpen }: { name: Base64; opened: Base64 
   return (
     <th scope="row">
       <button type="button" class="link" aria-expanded={name === opened} onClick={() => onOpen(name === opened ? undefined : name)}>
-        <KeyName name={name} />
+        {name === '' ? '(empty name)' : <KeyName name={name} />}
       </button>
     </th>
   );
