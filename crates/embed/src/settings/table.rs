@@ -104,7 +104,7 @@ settings! {
     client_cert_allowed_hostname(list) = "client-cert-allowed-hostname";
     /// `--trusted-ca-file`: CA for client certificates; setting it alone already requires and verifies them.
     trusted_ca_file(path) = "trusted-ca-file";
-    /// `--auto-tls`: generate a self-signed P-384 certificate for client URLs; the other TLS file flags are then ignored. Default: `false`.
+    /// `--auto-tls`: generate a self-signed P-384 certificate for client URLs, unless a certificate or key file is set; CA and CRL files are then ignored. Default: `false`.
     auto_tls(bool) = "auto-tls";
     /// `--peer-cert-file`: certificate for peer URLs (server and client side).
     peer_cert_file(path) = "peer-cert-file";
@@ -122,7 +122,7 @@ settings! {
     peer_cert_allowed_cn(list) = "peer-cert-allowed-cn";
     /// `--peer-cert-allowed-hostname`: allowed host names (SANs) of peer certificates.
     peer_cert_allowed_hostname(list) = "peer-cert-allowed-hostname";
-    /// `--peer-auto-tls`: generate a self-signed P-384 certificate for peer URLs; the other TLS file flags are then ignored. Default: `false`.
+    /// `--peer-auto-tls`: generate a self-signed P-384 certificate for peer URLs, unless a certificate or key file is set; CA and CRL files are then ignored. Default: `false`.
     peer_auto_tls(bool) = "peer-auto-tls";
     /// `--self-signed-cert-validity`: validity of self-signed certificates in years, at most 292. Default: `1`.
     self_signed_cert_validity(u64) = "self-signed-cert-validity";
