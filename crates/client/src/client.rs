@@ -404,7 +404,8 @@ impl Client {
     }
 
     /// The same client, whose requests are refused by members that know no leader, and whose watches end with
-    /// `NoLeader` when the leader is lost.
+    /// `NoLeader` when the leader is lost. A watch that resumes during an election waits up to 3 s
+    /// for a leader.
     #[must_use]
     pub fn needing_leader(&self) -> Self {
         Client { needs_leader: true, ..self.clone() }

@@ -10,6 +10,7 @@
 //! - `next_revision` is above every event that was handed out and not above any that was not: an answer that comes in
 //!   fragments counts when the last one is there; earlier ones are dropped when the stream breaks.
 
+mod elections;
 mod ids;
 mod progress;
 mod restores;
@@ -31,6 +32,7 @@ use retcd_api::etcdserverpb::{
     WatchResponse,
 };
 use retcd_api::mvccpb::Event;
+use tokio::time::Instant;
 
 use self::ids::{Owner, WatchIds};
 use self::progress::Progress;
@@ -74,6 +76,8 @@ pub struct Watcher {
     unanswered_requests: usize,
     /// Streams that have broken since the last events or progress.
     breaks: u32,
+    /// When a member without a leader first refused to resume the watches.
+    leaderless_since: Option<Instant>,
     /// Watches whose member reported an older revision than they had seen.
     doubts: Vec<(i64, Seen)>,
     /// The linearizable read that decides this many of the `doubts`.
@@ -170,6 +174,7 @@ impl Client {
             progress_requests: 0,
             unanswered_requests: 0,
             breaks: 0,
+            leaderless_since: None,
             doubts: Vec::new(),
             verifying: None,
             reports: VecDeque::new(),
@@ -304,6 +309,7 @@ impl Watcher {
             };
             match result {
                 Ok(Some(mut reply)) => {
+                    self.leaderless_since = None;
                     if !reply.created {
                         self.breaks = 0;
                     }
@@ -321,13 +327,16 @@ impl Watcher {
                     }
                 }
                 Ok(None) => {}
-                Err(error) if self.client.reopens_after(&error) => {
+                Err(error)
+                    if self.client.reopens_after(&error) || self.waits_for_election(&error) =>
+                {
                     tracing::debug!(%error, watches = self.watches.len(), "resuming watches");
                     self.reopen_later();
                 }
                 Err(error) => {
                     self.stream = None;
                     self.opening = None;
+                    (self.breaks, self.leaderless_since) = (0, None);
                     self.watches.clear();
                     return Poll::Ready(Err(error));
                 }
