@@ -22,7 +22,7 @@ test-all: test
 interop:
     interop/run.sh
 
-# Checks and builds the console's pages, and tests them in Chromium against a release build. Needs Node 20.
+# Checks and builds the console's pages, and tests them in Chromium against a release build. Needs Node.js 26.
 console:
     cd crates/console/web && npm ci && npm run check && npm test && npm run build
     cargo build --release --locked --bin etcd

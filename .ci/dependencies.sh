@@ -26,13 +26,12 @@ save_dependencies() {
   find "$cache_root" -maxdepth 1 -name 'crates-*' ! -name "$key" ! -name "$key.lock" -exec rm -r {} +
 }
 
-# Every file of a compilation unit has the hash of the unit's fingerprint directory in its name.
+# Cargo keeps all files of a package in one directory.
 copy_dependencies() (
   cd target || exit
   for dir in "${BUILD_DIRS[@]}"; do
     [ -d "$dir" ] || continue
-    hashes=$(find "$dir/.fingerprint" -mindepth 1 -maxdepth 1 ! -name 'retcd-*' ! -name 'protobuf-build-*' | sed 's/.*-//')
-    find "$dir"/{.fingerprint,build,deps} -mindepth 1 -maxdepth 1 | grep -F "$hashes" |
-      xargs cp -a --parents -t "$1" || exit
+    find "$dir/build" -mindepth 1 -maxdepth 1 ! -name retcd ! -name 'retcd-*' ! -name protobuf-build \
+      -exec cp -a --parents -t "$1" {} + || exit
   done
 )

@@ -44,8 +44,8 @@ sdist() {
 }
 gateway_venv() { link_venv gateway-venv "$(cat gateway/requirements.txt)" -r gateway/requirements.txt; }
 etcd3gw_sdist() {
-  [ -d "$cache/etcd3gw-2.7.0" ] || { "$cache/gateway-venv/bin/pip" download -q --no-deps --no-binary :all: -d "$cache" etcd3gw==2.7.0 &&
-    tar xzf "$cache/etcd3gw-2.7.0.tar.gz" -C "$cache"; }
+  [ -d "$cache/etcd3gw-2.8.0" ] || { "$cache/gateway-venv/bin/pip" download -q --no-deps --no-binary :all: -d "$cache" etcd3gw==2.8.0 &&
+    tar xzf "$cache/etcd3gw-2.8.0.tar.gz" -C "$cache"; }
 }
 find_protoc() { command -v protoc || { venv >&2 && echo "$cache/venv/bin/protoc"; }; }
 
@@ -119,7 +119,7 @@ run_node() { (cd node && npm ci --silent && npm test --silent); }
 # Maven prints escape sequences even without colours.
 run_java() { (cd java && mvn -q -B test 2>&1 | sed $'s/\e\\[[0-9;]*m//g'); }
 run_rust() { local protoc; protoc=$(find_protoc) && (cd rust && PROTOC=$protoc cargo test --locked -- ${INTEROP_ALL:+--include-ignored}); }
-run_etcd3gw() { gateway_venv && etcd3gw_sdist && (cd "$cache/etcd3gw-2.7.0" && python3 "$OLDPWD/gateway/with_server.py" "$cache/gateway-venv/bin/python" -m pytest $pytest etcd3gw/tests); }
+run_etcd3gw() { gateway_venv && etcd3gw_sdist && (cd "$cache/etcd3gw-2.8.0" && python3 "$OLDPWD/gateway/with_server.py" "$cache/gateway-venv/bin/python" -m pytest $pytest etcd3gw/tests); }
 # Excluded: streams, which do not end; locks and campaigns, which may wait forever; new members, without which there would be no quorum.
 run_openapi() {
   gateway_venv && (cd gateway && SCHEMATHESIS_HOOKS=checks PYTHONPATH=. python3 with_server.py "$cache/gateway-venv/bin/st" run '{url}/openapi.json' \

@@ -39,7 +39,7 @@ document() {
     if grep -qxF "name = \"$crate\"" "$1"/crates/*/Cargo.toml; then packages+=(--package "$crate"); fi
   done
   # Cargo compares modification times, so it could take one source's output for the other's.
-  rm -rf "$work/build/doc" "$work"/build/debug/.fingerprint/retcd* "$2"
+  rm -rf "$work/build/doc" "$work"/build/debug/build/retcd* "$2"
   (cd "$1" && env -u PROTOC CC=true AR=true RUSTDOC="$work/rustdoc" \
     RUSTDOCFLAGS="-Z unstable-options --output-format json --cap-lints allow" \
     cargo doc --quiet --locked --lib --no-deps --all-features --target-dir "$work/build" "${packages[@]}") &&

@@ -5,7 +5,7 @@
 # usage: [PROFILE=dist] [SIGN=command] packaging/release.sh [amd64|arm64 ...]
 #
 # SIGN is called with the path of SHA256SUMS, as `SIGN='gpg --detach-sign --armor'`.
-# The same commit and the same tools give the same files. Needs rustup, Go, and Python 3.11 with pip; the rest is fetched from their
+# The same commit and the same tools give the same files. Needs rustup, Go, and Python 3.15 with pip; the rest is fetched from their
 # registries into the cache.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -30,8 +30,8 @@ provide_helm() { provide "kubernetes-helm=${HELM_VERSION:-4.2.0}" helm; }
 # Prints the directory of the tools that build a release. zig is the C compiler for both processors
 # and brings musl, nfpm writes the packages, and certifi has the CA bundle for the image.
 release_tools() {
-  local python_tools=(cargo-zigbuild==0.24.1 ziglang==0.17.1 certifi==2026.10.19.post1)
-  local nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.0
+  local python_tools=(cargo-zigbuild==0.25.1 ziglang==0.17.1 certifi==2026.10.19.post1)
+  local nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
   cached "release-tools-$(digest <<<"$(python3 --version) ${python_tools[*]} $nfpm")" \
     install_release_tools "$nfpm" "${python_tools[@]}"
 }
@@ -49,7 +49,7 @@ patroni_environment() {
 # Linters and validators: shellcheck, and a Python with the packages below.
 provide_checkers() {
   local key entry python_tools=(
-    "cyclonedx-python-lib[json-validation]==11.12.0" kubernetes-validate==1.37.0 mypy==2.5.0 ruff==0.17.8 types-PyYAML==6.0.12.20261223
+    "cyclonedx-python-lib[json-validation]==11.14.0" kubernetes-validate==1.37.0 mypy==2.5.0 ruff==0.17.8 types-PyYAML==6.0.12.20261230
   )
   key=$({ python3 --version && echo "${python_tools[*]}"; } | digest)
   entry=$(cached "python-checkers-$key" python_environment "${python_tools[@]}")

@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 90
     env:
       # The API check's tools read the rustdoc JSON of this release.
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     defaults:
       run:
         # Tests mount disks and create namespaces. sudo would reset PATH and HOME.
@@ -40,7 +40,10 @@ jobs:
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -1,6 +1,6 @@
 module retcd.test/interop/kubernetes
 
-go 1.26.0
+go 1.27.0
 
 require (
 	k8s.io/apimachinery v0.37.3

@@ -18,7 +18,7 @@ LINKED = {
     "aws-lc": "AWS-LC",
     "lmdb": "OpenLDAP Public License",
     "libzstd": "Zstandard",
-    "mimalloc": "Microsoft",
+    "libmimalloc": "Microsoft",
     "musl": "Rich Felker",
     "rust-std": "Rust Standard Library",
     "preact": "Permission is hereby granted",

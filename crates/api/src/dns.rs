@@ -82,7 +82,7 @@ pub fn service_label(kind: &str, service_name: &str) -> String {
 
 /// Why a lookup failed, in Go's words.
 #[derive(Debug, thiserror::Error)]
-#[error("lookup {name}{}: {reason}", server.map(|server| format!(" on {server}")).unwrap_or_default())]
+#[error("lookup {name}{}: {reason}", server.map_or_default(|server| format!(" on {server}")))]
 pub struct Error {
     name: String,
     /// The last one that was queried; none if the name itself is invalid.
@@ -415,7 +415,12 @@ impl Question {
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
         let name = Name::new(&self.name)?;
         packet.questions.push(simple_dns::Question::new(name, kind, class, false));
-        let edns = OPT { udp_packet_size: DATAGRAM_BYTES_MAX, version: 0, opt_codes: Vec::new() };
+        let edns = OPT {
+            udp_packet_size: DATAGRAM_BYTES_MAX,
+            version: 0,
+            flags: 0,
+            opt_codes: Vec::new(),
+        };
         *packet.opt_mut() = Some(edns);
         packet.build_bytes_vec()
     }

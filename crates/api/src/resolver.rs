@@ -218,8 +218,7 @@ impl<T: Clone + 'static> Lookups<T> {
             oldest.and_then(|name| entries.remove(&name));
         }
         let (sender, receiver) = watch::channel(None);
-        let (last_good, previous) =
-            earlier.map(|it| (it.last_good, it.previous)).unwrap_or_default();
+        let (last_good, previous) = earlier.map_or_default(|it| (it.last_good, it.previous));
         let in_flight = Some(receiver.clone());
         entries.insert(
             name.to_owned(),

@@ -92,7 +92,7 @@ pub enum Error {
     )]
     NoHash { history: HistoryName },
 
-    #[error("the backup does not reach that far back: it begins at revision {revision}{}", time_ms.map(|it| format!(" of {}", format_time(it))).unwrap_or_default())]
+    #[error("the backup does not reach that far back: it begins at revision {revision}{}", time_ms.map_or_default(|it| format!(" of {}", format_time(it))))]
     TooEarly { revision: i64, time_ms: Option<i64> },
 
     #[error(

@@ -180,13 +180,13 @@ fn deep_trees_are_read_back() {
     let content = one_bucket(entries(5000, 300, 500));
     let bytes = write(SMALL, &content);
     assert!(assert_shape(&bytes) > 7);
-    assert!(read(&bytes).unwrap() == content);
+    assert_eq!(read(&bytes).unwrap(), content);
 
     let content: Content =
         (0..2000).map(|i| (format!("bucket {i:04}").into_bytes(), entries(i % 5, 9, 40))).collect();
     let bytes = write(SMALL, &content);
     assert!(assert_shape(&bytes) > 2, "the bucket tree has branches too");
-    assert!(read(&bytes).unwrap() == content);
+    assert_eq!(read(&bytes).unwrap(), content);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn the_longest_keys_and_long_values_fit() {
     for page_size in [SMALL, PageSize::DEFAULT, PageSize::new(1 << 20).unwrap()] {
         let bytes = write(page_size, &content);
         assert_shape(&bytes);
-        assert!(read(&bytes).unwrap() == content);
+        assert_eq!(read(&bytes).unwrap(), content);
     }
 }
 
@@ -207,7 +207,7 @@ fn the_longest_keys_and_long_values_fit() {
 fn the_largest_pages_are_not_overcounted() {
     let content = one_bucket(entries(70_000, 4, 0));
     let bytes = write(PageSize::new(16 << 20).unwrap(), &content);
-    assert!(read(&bytes).unwrap() == content);
+    assert_eq!(read(&bytes).unwrap(), content);
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn a_file_may_start_anywhere_and_is_invalid_until_its_end() {
     fill(&mut writer, &content).unwrap();
     let bytes = writer.finish().unwrap().into_inner();
     assert_eq!(bytes[..100], [9; 100]);
-    assert!(read(&bytes[100..]).unwrap() == content);
+    assert_eq!(read(&bytes[100..]).unwrap(), content);
 }
 
 #[test]

@@ -69,9 +69,8 @@ impl PartialEq<[u8]> for Key<'_> {
 /// How many leading bytes two strings share.
 pub(crate) fn common_len(a: &[u8], b: &[u8]) -> usize {
     const CHUNK: usize = 16;
-    let whole =
-        a.chunks_exact(CHUNK).zip(b.chunks_exact(CHUNK)).take_while(|(x, y)| x == y).count()
-            * CHUNK;
+    let chunks = a.as_chunks::<CHUNK>().0.iter().zip(b.as_chunks::<CHUNK>().0);
+    let whole = chunks.take_while(|(x, y)| x == y).count() * CHUNK;
     whole + a[whole..].iter().zip(&b[whole..]).take_while(|(x, y)| x == y).count()
 }
 

@@ -78,7 +78,7 @@ mod tests {
             (&text).into_bytes(),
             (&&text[..]).into_bytes(),
             b"ab".into_bytes(),
-            [b'a', b'b'].into_bytes(),
+            (*b"ab").into_bytes(),
             Cow::Borrowed("ab").into_bytes(),
             Cow::Borrowed(&b"ab"[..]).into_bytes(),
             IntoBytes::into_bytes(text),

@@ -115,7 +115,7 @@ impl Failure {
 
     /// Prints it to stderr, in one piece: another thread may use the terminal.
     pub fn report(self) -> ExitCode {
-        let cause = self.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        let cause = self.cause.map_or_default(|cause| format!(": {cause}"));
         let message = self.message.map(|message| format!("Error: {message}{cause}"));
         let parts = [self.log_line, message, self.usage];
         let text: String =

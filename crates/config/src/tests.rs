@@ -102,7 +102,7 @@ fn every_number_is_accepted_or_refused() {
             let line = format!("--{}={value}", flag.name);
             let Ok(Command::Run(config)) = load_from(&line, &[], "") else { continue };
             // Sums with what any member may add.
-            let day = Duration::from_secs(86_400);
+            let day = Duration::from_hours(24);
             let _ = std::time::Instant::now() + config.request_timeout() + day;
             let _ = std::time::SystemTime::now() + config.auth_token_ttl + day;
             assert!(config.snapshot_count.checked_add(u64::MAX / 4).is_some(), "{line}");

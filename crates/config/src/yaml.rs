@@ -62,8 +62,8 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<Node>, String> {
         Reader { events: Parser::new_from_str(&text), anchors: HashMap::new(), nodes: 0 };
     loop {
         match reader.next()? {
-            Event::StreamEnd | Event::DocumentEnd => return Ok(None),
-            Event::StreamStart | Event::DocumentStart(..) => {}
+            Event::StreamEnd { .. } | Event::DocumentEnd { .. } => return Ok(None),
+            Event::StreamStart { .. } | Event::DocumentStart { .. } => {}
             event => {
                 let root = reader.node(event)?;
                 let is_null = matches!(&root, Node::Scalar(root) if root.meaning == Meaning::Null);
@@ -79,7 +79,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<Node>, String> {
 /// # Errors
 /// The encoding or the syntax is invalid.
 pub fn yaml_to_json(bytes: &[u8]) -> Result<serde_json::Value, String> {
-    Ok(read(bytes)?.map(to_json).unwrap_or_default())
+    Ok(read(bytes)?.map_or_default(to_json))
 }
 
 fn to_json(node: Node) -> serde_json::Value {
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
         match self.events.next_event() {
             Some(Ok((event, _))) => Ok(event),
             Some(Err(error)) => Err(error.to_string()),
-            None => Ok(Event::StreamEnd),
+            None => Err("unexpected end of the file".to_owned()),
         }
     }
 
@@ -148,14 +148,14 @@ impl<'a> Reader<'a> {
         let before = self.nodes;
         self.count(1)?;
         let (anchor, node) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                (anchor, Node::Scalar(scalar(text.into_owned(), style, tag.as_deref())?))
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                (anchor_id, Node::Scalar(scalar(value.into_owned(), style, tag.as_deref())?))
             }
-            Event::SequenceStart(_, anchor, _) => (anchor, Node::List(self.list()?)),
-            Event::MappingStart(_, anchor, _) => (anchor, Node::Map(self.map()?)),
-            Event::Alias(anchor) => {
+            Event::SequenceStart { anchor_id, .. } => (anchor_id, Node::List(self.list()?)),
+            Event::MappingStart { anchor_id, .. } => (anchor_id, Node::Map(self.map()?)),
+            Event::Alias { anchor_id, .. } => {
                 let (node, nodes) =
-                    self.anchors.get(&anchor).cloned().ok_or("an anchor contains itself")?;
+                    self.anchors.get(&anchor_id).cloned().ok_or("an anchor contains itself")?;
                 self.count(nodes)?;
                 return Ok(node);
             }
@@ -171,7 +171,7 @@ impl<'a> Reader<'a> {
         let mut nodes = Vec::new();
         loop {
             match self.next()? {
-                Event::SequenceEnd => return Ok(nodes),
+                Event::SequenceEnd { .. } => return Ok(nodes),
                 event => nodes.push(self.node(event)?),
             }
         }
@@ -181,7 +181,7 @@ impl<'a> Reader<'a> {
         let mut pairs = Vec::new();
         loop {
             let key = match self.next()? {
-                Event::MappingEnd => return Ok(Map(pairs)),
+                Event::MappingEnd { .. } => return Ok(Map(pairs)),
                 event => self.node(event)?,
             };
             let event = self.next()?;
@@ -223,7 +223,7 @@ fn merge(pairs: &mut Vec<(String, Node)>, value: Node) -> Result<(), String> {
 
 fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Result<Scalar, String> {
     let meaning = match tag.map(Tag::parts) {
-        None if style == ScalarStyle::Plain => plain_meaning(&text),
+        None if matches!(style, ScalarStyle::Plain { .. }) => plain_meaning(&text),
         Some(("tag:yaml.org,2002:", "bool" | "int" | "float" | "null")) => plain_meaning(&text),
         Some(("tag:yaml.org,2002:", "binary")) => {
             let bytes = BASE64.decode(&text).ok().and_then(|bytes| String::from_utf8(bytes).ok());

@@ -7,7 +7,7 @@ const INLINE_SCRIPT: &str = include_str!("../dist/inline.js");
 
 pub(crate) fn render(settings: &Settings) -> String {
     let mode = if settings.mode == Mode::Edit { "edit" } else { "read" };
-    let color = settings.color.map(|color| color.to_string()).unwrap_or_default();
+    let color = settings.color.map_or_default(|color| color.to_string());
     // The name of each tag, its content in the built page, and ours.
     let tags = [
         ("console", "edit", mode),

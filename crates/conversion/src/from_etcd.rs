@@ -116,7 +116,7 @@ impl<'a> SnapshotAndLog<'a> {
         let record = |id| {
             let stored = stored.members.get(&id);
             // The v2 store has no kinds.
-            let kind = stored.map(|member| member.kind).unwrap_or_default();
+            let kind = stored.map_or_default(|member| member.kind);
             store.member(id).map(|member| Member { kind, ..member }).or_else(|| stored.cloned())
         };
         let mut history = MemberHistory::new(&conf_state, record, store.removed());

@@ -93,7 +93,7 @@ fn check_log_is_own(layout: &Layout, export: &Export) -> Result<(), Error> {
     let (dir, default) = (layout.wal_dir(), Layout::new(layout.data_dir(), None).wal_dir());
     let has_two =
         wal::exists(&RealFs, &default) && default.canonicalize().ok() != dir.canonicalize().ok();
-    let newest = wal::newest_segment(&RealFs, &dir).map(|it| it.path(&dir)).unwrap_or_default();
+    let newest = wal::newest_segment(&RealFs, &dir).map_or_default(|it| it.path(&dir));
     let lock = RealFs.open(&newest, Access::Write).and_then(|file| file.try_lock());
     let reason = if has_two {
         "the data directory has another one"

@@ -27,6 +27,7 @@ pub(crate) fn start(config: &Config) {
     let (memory, threads) = (config.memory(), config.client_threads() as u64 + 1);
     let sets_huge_pages = transparent_huge_pages_are_disabled() == Ok(false);
     let sets_purging = std::env::var_os("MIMALLOC_PURGE_DELAY").is_none();
+    allocator::purge_small_pages();
     let tune = move || {
         let heap_bytes = host::anonymous_bytes().unwrap_or(0);
         let usable_bytes = memory.limit() / 4 * 3;
@@ -40,7 +41,9 @@ pub(crate) fn start(config: &Config) {
             let delay_ms = if is_tight { 10 } else { 1000 };
             let saves_memory = lacks(SAVING_MARGIN_BYTES);
             allocator::set_purge_delay(if saves_memory { 0 } else { delay_ms });
-            allocator::set_saves_memory(saves_memory);
+            if saves_memory {
+                allocator::trim_c_heap();
+            }
         }
     };
     tune();

@@ -1,5 +1,6 @@
 //! The server program: reads the configuration, sets up the log, runs a member.
 
+#[cfg(target_os = "linux")]
 mod allocator;
 mod gateway;
 mod grpc_proxy;
@@ -26,7 +27,7 @@ use retcd_net::descriptors;
 use retcd_ports::signal;
 
 #[global_allocator]
-static ALLOCATOR: allocator::Allocator = allocator::Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     retcd_api::set_build(env!("RETCD_BUILD"));

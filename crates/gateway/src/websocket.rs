@@ -65,7 +65,7 @@ impl Upgrade {
         if request.method() != Method::GET {
             return Err(StatusCode::METHOD_NOT_ALLOWED);
         }
-        let key = headers.get(SEC_WEBSOCKET_KEY).map(HeaderValue::as_bytes).unwrap_or_default();
+        let key = headers.get(SEC_WEBSOCKET_KEY).map_or_default(HeaderValue::as_bytes);
         let is_key = BASE64_STANDARD.decode(key).is_ok_and(|nonce| nonce.len() == 16);
         if !is_key || !has_token(headers, &SEC_WEBSOCKET_VERSION, "13") {
             return Err(StatusCode::BAD_REQUEST);

@@ -150,7 +150,7 @@ mod tests {
             assert_eq!(parse(text), Ok(Duration::from_millis(1500)), "{text}");
         }
         assert_eq!(parse(".5s"), Ok(Duration::from_millis(500)));
-        assert_eq!(parse("1h30m"), Ok(Duration::from_secs(5400)));
+        assert_eq!(parse("1h30m"), Ok(Duration::from_mins(90)));
         assert_eq!(parse("0"), Ok(Duration::ZERO));
         assert_eq!(parse("1us"), parse("1\u{3bc}s"));
     }

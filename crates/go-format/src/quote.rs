@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
+
 /// Quotes bytes that are usually UTF-8.
 pub fn quote(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
@@ -46,18 +48,10 @@ fn escape(out: &mut String, c: char) {
     written.expect("a string takes everything");
 }
 
-/// Go prints letters, marks, numbers, punctuation, symbols and the plain space. Rust's debug escaping draws the same
-/// line, if the character is not the first one (where combining marks are escaped as well).
+/// Go prints letters, marks, numbers, punctuation, symbols and the ASCII space.
 fn is_printable(c: char) -> bool {
-    match c {
-        ' '..='~' => true,
-        '\0'..='\x7f' => false,
-        _ => {
-            let mut text = String::from("a");
-            text.push(c);
-            text.escape_debug().nth(1) == Some(c)
-        }
-    }
+    use GeneralCategoryGroup::{Other, Separator};
+    matches!(c, ' '..='~') || !matches!(c.general_category_group(), Other | Separator)
 }
 
 /// Reads a quoted string at the start of `input`; returns its bytes and what follows. `"` takes escapes, a backquote

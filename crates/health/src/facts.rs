@@ -362,7 +362,7 @@ impl MemberFacts {
 
     /// Why it has not given its status.
     pub(crate) fn absence(&self) -> String {
-        self.seen.status.as_ref().err().map(ToString::to_string).unwrap_or_default()
+        self.seen.status.as_ref().err().map_or_default(ToString::to_string)
     }
 }
 

@@ -111,7 +111,7 @@ impl LoadHistory {
                 let rates = |sample: &Option<Sample>| {
                     let rates =
                         |it: &Sample| it.growth.latencies[latency as usize].to_rates(it.seconds);
-                    sample.as_ref().map(rates).unwrap_or_default()
+                    sample.as_ref().map_or_default(rates)
                 };
                 let mut curve = DistributionCurve::default();
                 curve.name = latency.name().into();

@@ -15,7 +15,7 @@ use crate::scratch::Scratch;
 use crate::{Report, Topic};
 
 /// A certificate that expires within this time gets a warning.
-const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
+const EXPIRY_NOTICE: Duration = Duration::from_hours(30 * 24);
 /// Holds all messages of a handshake.
 const PIPE_BYTES: usize = 1 << 20;
 const KINDS: [UrlKind; 2] = [UrlKind::Client, UrlKind::Peer];

@@ -4,7 +4,6 @@
 //! weights of their SRV records if they have any. A member that cannot be reached gets no connections until a check
 //! after `--retry-delay` succeeds.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -83,13 +82,13 @@ pub enum Error {
 }
 
 /// Runs until the process ends.
-pub fn run(settings: &Settings) -> Result<Infallible, Error> {
+pub fn run(settings: &Settings) -> Result<!, Error> {
     let runtime = runtime::new().map_err(Error::Runtime)?;
     runtime.block_on(async {
         let endpoints = endpoints(settings).await?;
         let listener = listen(&settings.listen_addr, &endpoints).await?;
         signal::notify_supervisor();
-        Ok(Arc::new(Proxy::new(endpoints, settings.retry_delay)).run(listener).await)
+        Arc::new(Proxy::new(endpoints, settings.retry_delay)).run(listener).await
     })
 }
 
@@ -222,7 +221,7 @@ impl Proxy {
         Self { remotes, turn: AtomicUsize::new(0), retry_delay }
     }
 
-    async fn run(self: Arc<Self>, listener: TcpListener) -> Infallible {
+    async fn run(self: Arc<Self>, listener: TcpListener) -> ! {
         let addresses: Vec<&str> = self.remotes.iter().map(|remote| &*remote.address).collect();
         tracing::info!(
             endpoints = %logging::strings(&addresses),
@@ -301,7 +300,7 @@ impl Proxy {
     }
 
     /// Checks the unreachable endpoints after every retry delay.
-    async fn watch_inactive(&self) -> Infallible {
+    async fn watch_inactive(&self) -> ! {
         loop {
             tokio::time::sleep(self.retry_delay).await;
             for remote in self.remotes.iter().filter(|remote| !remote.is_active()) {

@@ -62,7 +62,7 @@ pub fn open_log(
         }
     }
     let valid = wal::valid_snapshots(fs.as_ref(), dir, applied)?;
-    let from = snapshots.load_newest(&valid)?.as_ref().map(wal_record).unwrap_or_default();
+    let from = snapshots.load_newest(&valid)?.as_ref().map_or_default(wal_record);
     let (wal, replayed) = Wal::open(fs, dir, &from, options)?;
     Ok((from, wal, replayed))
 }

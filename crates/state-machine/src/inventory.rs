@@ -68,7 +68,7 @@ impl Inventory {
             members.map(|member| (member.id, member)).collect()
         });
         diff_maps(&members, |edit, _, member| report(edit, Item::Member(member)));
-        self.auth.diff(&before.map(|before| before.auth.clone()).unwrap_or_default(), report);
+        self.auth.diff(&before.map_or_default(|before| before.auth.clone()), report);
         let limits = sides.map(|side| {
             let limits = side.into_iter().flat_map(|side| side.limits.stored().limits);
             limits.map(|limit| ((limit.user.clone(), limit.prefix.clone()), limit)).collect()

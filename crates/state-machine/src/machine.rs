@@ -61,7 +61,7 @@ impl Default for Config {
             history_bytes: 32 << 20,
             lease: lease::Config {
                 min_ttl_secs: 2,
-                checkpoint_interval: Duration::from_secs(5 * 60),
+                checkpoint_interval: Duration::from_mins(5),
                 revoke_retry: Duration::from_secs(7),
             },
             answer_bytes_max: i32::MAX as usize,

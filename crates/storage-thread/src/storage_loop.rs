@@ -49,7 +49,7 @@ const SHORTAGE_PURGE_INTERVAL: Duration = Duration::from_secs(5);
 const EAGER_PURGE_INTERVAL: Duration = Duration::from_millis(50);
 /// The uptime after which an older release's database is upgraded to the newest format. That release cannot read the new format,
 /// so a downgrade is possible only until then.
-const UPGRADE_DELAY: Duration = Duration::from_secs(24 * 3600);
+const UPGRADE_DELAY: Duration = Duration::from_hours(24);
 /// The retry pause of a compaction or a Raft snapshot on a full disk.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(5);
 /// Pause between two slices that fill the value cache after a start, so that clients keep most of the CPU.

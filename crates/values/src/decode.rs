@@ -30,9 +30,7 @@ pub fn decode(request: &DecodeRequest) -> DecodeResponse {
         json: value.json(options).unwrap_or_default(),
         summary: value.summary(),
         hidden: options.hides_secrets && previous.iter().chain([&value]).any(Readable::is_secret),
-        changes: previous
-            .map(|previous| value.changes(Some(&previous), options))
-            .unwrap_or_default(),
+        changes: previous.map_or_default(|previous| value.changes(Some(&previous), options)),
         compressed: value.is_compressed(),
         custom_resource: value.format() == Format::CustomResource,
     }

@@ -2,16 +2,13 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 # Generous, for machines that compile at the same time.
 PATIENCE_SECONDS = 240
 PAUSE_SECONDS = 0.2
 
 
-def until(what: str, condition: Callable[[], T | None]) -> T:
+def until[T](what: str, condition: Callable[[], T | None]) -> T:
     """Returns the first true result. A server that does not answer yet counts as false."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     last: object = None

@@ -71,7 +71,7 @@ pub(crate) async fn start(oracle: &Rc<Oracle>, apps: &[App]) -> anyhow::Result<(
 }
 
 async fn write_counter(oracle: Rc<Oracle>) {
-    for number in 1_u64.. {
+    for number in 1..u64::MAX {
         let text = format!("{number:09}");
         let write = Txn::new()
             .put(Put::new(COUNTER, &text))

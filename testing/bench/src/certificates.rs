@@ -16,7 +16,10 @@ pub(crate) struct Certificates(TempDir);
 
 impl Certificates {
     pub(crate) fn generate(parent: &Path) -> Result<Certificates> {
-        Certificates::with_member_key(parent, KeyPair::generate()?)
+        Certificates::with_member_key(
+            parent,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        )
     }
 
     /// Uses a key of any type for the members.
@@ -27,14 +30,15 @@ impl Certificates {
             .tempdir_in(parent)
             .map(Certificates)
             .with_context(|| format!("cannot write certificates in {}", parent.display()))?;
-        let (mut ca, ca_key) = (CertificateParams::default(), KeyPair::generate()?);
+        let (mut ca, ca_key) =
+            (CertificateParams::default(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?);
         ca.distinguished_name.push(DnType::CommonName, "etcd-bench CA");
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         fs::write(files.path("ca.crt"), ca.self_signed(&ca_key)?.pem())?;
         let issuer = Issuer::new(ca, ca_key);
         for (name, key, usages) in [
             ("member", member_key, vec![ServerAuth, ClientAuth]),
-            ("client", KeyPair::generate()?, vec![ClientAuth]),
+            ("client", KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, vec![ClientAuth]),
         ] {
             let mut params = CertificateParams::new(["127.0.0.1".to_owned()])?;
             params.distinguished_name.push(DnType::CommonName, name);

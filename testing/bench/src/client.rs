@@ -388,10 +388,8 @@ fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
         return Ok(());
     }
     let code = status.to_str().ok().and_then(|text| text.parse().ok()).unwrap_or(2);
-    let message = headers
-        .get("grpc-message")
-        .map(|text| percent_decoded(text.as_bytes()))
-        .unwrap_or_default();
+    let message =
+        headers.get("grpc-message").map_or_default(|text| percent_decoded(text.as_bytes()));
     Err(CallError::Status { code, message })
 }
 

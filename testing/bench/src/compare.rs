@@ -415,8 +415,7 @@ impl Runs {
 
     /// The spread of each metric of the `floor` workload, whose reports belong to no server.
     fn floor(&self) -> BTreeMap<&'static str, Spread> {
-        let figures =
-            self.reports[0].first().map(|report| report.figures.as_slice()).unwrap_or_default();
+        let figures = self.reports[0].first().map_or_default(|report| report.figures.as_slice());
         figures
             .iter()
             .filter_map(|figure| Some((figure.metric.name, self.spread(0, figure.metric)?)))

@@ -331,7 +331,7 @@ impl Instance {
 
     fn tls_files(&self) -> TlsFiles {
         let certificates = self.certificates.as_deref().filter(|_| self.conditions.client_tls);
-        certificates.map(Certificates::client_files).unwrap_or_default()
+        certificates.map_or_default(Certificates::client_files)
     }
 
     pub(crate) fn endpoint(&self) -> String {

@@ -50,7 +50,7 @@ pub(crate) fn pod(number: u64) -> PutRequest {
     let mut value = Vec::from(name.value(0));
     let unique = noise(number, value.len() / 4);
     // The first part has the metadata.
-    for (part, digits) in value.chunks_exact_mut(256).skip(1).zip(unique.chunks(64)) {
+    for (part, digits) in value.as_chunks_mut::<256>().0.iter_mut().skip(1).zip(unique.chunks(64)) {
         for (byte, digit) in part.iter_mut().zip(digits) {
             *byte = b"0123456789abcdef"[usize::from(digit & 15)];
         }

@@ -184,7 +184,7 @@ impl http2_server::Service for Echo {
                     })
                 }
                 http2_server::Input::Stream(body) => {
-                    let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
+                    let body = body.collect().await.map_or_default(Collected::to_bytes);
                     http2_server::Response::Http(Response::new(Body::Plain(body)))
                 }
             }
@@ -202,7 +202,7 @@ async fn answer(request: Request<impl http_body::Body>) -> Response<Full<Bytes>>
     let body = if head.method == HttpMethod::GET {
         Bytes::new()
     } else {
-        body.collect().await.map(Collected::to_bytes).unwrap_or_default()
+        body.collect().await.map_or_default(Collected::to_bytes)
     };
     Response::new(Full::new(body))
 }

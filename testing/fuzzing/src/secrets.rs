@@ -95,12 +95,13 @@ fn signed(message: &str, secret: &[u8]) -> String {
 }
 
 pub(crate) fn jwt_examples() -> Vec<Vec<u8>> {
-    let made = rcgen::generate_simple_self_signed([]).expect("no name is invalid");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a known curve");
+    let certificate = rcgen::CertificateParams::default().self_signed(&key).expect("a valid key");
     vec![
         signed(&message(HEADER, CLAIMS), SECRET).into_bytes(),
         [HEADER, CLAIMS].join(&SEPARATOR),
-        [vec![0], made.signing_key.serialize_der()].concat(),
-        [vec![1], rcgen::PublicKeyData::subject_public_key_info(&made.signing_key)].concat(),
-        [vec![2], made.cert.der().to_vec()].concat(),
+        [vec![0], key.serialize_der()].concat(),
+        [vec![1], rcgen::PublicKeyData::subject_public_key_info(&key)].concat(),
+        [vec![2], certificate.der().to_vec()].concat(),
     ]
 }

@@ -483,7 +483,7 @@ impl World {
         let processes = self.members.values().filter_map(|member| member.process.as_ref());
         let furthest = processes.clone().max_by_key(|process| process.reader.applied_index());
         // A removed member may not know it, since it gets no more messages.
-        let removed = furthest.map(|process| process.local.removed.clone()).unwrap_or_default();
+        let removed = furthest.map_or_default(|process| process.local.removed.clone());
         for process in processes.filter(|process| !removed.contains(&process.id)) {
             let (applied, leases) = (process.reader.applied_index(), process.reader.lessor().len());
             if applied != agreed {

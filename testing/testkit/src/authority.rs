@@ -42,7 +42,8 @@ impl Authority {
 
     /// Like [`Self::new`], but `edit` changes the CA's certificate before it is signed.
     pub fn with(edit: &dyn Fn(&mut CertificateParams)) -> Self {
-        let key = KeyPair::generate().expect("there are random numbers");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .expect("there are random numbers");
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -103,7 +104,8 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         edit(&mut params);
-        let key = KeyPair::generate().expect("there are random numbers");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .expect("there are random numbers");
         let certificate = params.signed_by(&key, &self.issuer).expect("the key can sign");
         write(&dir.join(format!("{name}.crt")), &certificate.pem());
         write(&dir.join(format!("{name}.key")), &key.serialize_pem());

@@ -28,8 +28,9 @@ pub fn binary(name: &str) -> PathBuf {
 /// `target/debug` or `target/release`, from which the running test was started.
 pub(crate) fn profile_dir() -> PathBuf {
     let test = std::env::current_exe().expect("a running test has a path");
-    // target/<profile>/deps/<test> or target/<profile>/<program>
-    let dir = test.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
+    // target/<profile>/build/<package>/<hash>/out/<test> or target/<profile>/<program>
+    let is_test = test.parent().is_some_and(|dir| dir.ends_with("out"));
+    let dir = test.ancestors().nth(if is_test { 5 } else { 1 });
     dir.expect("tests run from a target directory").to_owned()
 }
 

@@ -271,7 +271,7 @@ impl Shared {
 impl State {
     /// One page of a list: objects, and what groups of them have in common up to the delimiter.
     fn list(&self, query: &BTreeMap<String, String>) -> String {
-        let text = |name: &str| query.get(name).map(String::as_str).unwrap_or_default();
+        let text = |name: &str| query.get(name).map_or_default(String::as_str);
         let (prefix, delimiter) = (text("prefix"), text("delimiter"));
         let start = if self.faults.ignores_start_after { "" } else { text("start-after") };
         let after = query.get("continuation-token").map_or(start, String::as_str);

@@ -28,7 +28,7 @@ pub(crate) struct Hosts {
 impl Hosts {
     pub(crate) fn new(has_link_faults: bool) -> Self {
         let (pods, ca) = (Pods::are_available().then(Pods::create), Authority::new());
-        let names = pods.as_ref().map(Pods::certificate_hosts).unwrap_or_default();
+        let names = pods.as_ref().map_or_default(Pods::certificate_hosts);
         let names: Vec<_> = names.iter().map(String::as_str).chain(["127.0.0.1"]).collect();
         for name in COMMON_NAMES {
             ca.sign(name, &names);

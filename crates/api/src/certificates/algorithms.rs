@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn malformed_keys_are_refused() {
-        let pair = rcgen::KeyPair::generate().unwrap();
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let point = pair.public_key_raw();
         assert!(is_valid_key(&alg_id::ECDSA_P256, point));
         let compressed = [&[2 + point[64] % 2], &point[1..33]].concat();

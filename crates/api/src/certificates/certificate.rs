@@ -164,11 +164,11 @@ impl Certificate {
             fields.optional(ISSUER_ID)?;
             fields.optional(SUBJECT_ID)?;
         }
-        if version == 3 {
-            if let Some(extensions) = fields.optional(EXTENSIONS)? {
-                certificate.extensions =
-                    Extensions::read(Elements(Elements(extensions).expect_tag(SEQUENCE)?))?;
-            }
+        if version == 3
+            && let Some(extensions) = fields.optional(EXTENSIONS)?
+        {
+            certificate.extensions =
+                Extensions::read(Elements(Elements(extensions).expect_tag(SEQUENCE)?))?;
         }
         if let Some(names) = &certificate.extensions.alternative_names {
             certificate.names.dns_names.clone_from(&names.hosts);

@@ -45,7 +45,7 @@ impl fmt::Display for Omission {
         write!(f, " of cluster {}:", parent.history)?;
         let location = location.replace('\'', r"'\''");
         for End { history, point, key_count, is_short } in [parent, fork] {
-            let keys = key_count.map(|count| format!(", {count} keys")).unwrap_or_default();
+            let keys = key_count.map_or_default(|count| format!(", {count} keys"));
             let rest = if *is_short { ", and later entries that are unusable" } else { "" };
             write!(
                 f,

@@ -15,7 +15,7 @@ pub(crate) fn cause(error: &object_store::Error) -> String {
     let first: &dyn Error = error;
     let chain = std::iter::successors(Some(first), |&error| error.source());
     let texts: Vec<String> = chain.map(ToString::to_string).collect();
-    let last = texts.last().map(String::as_str).unwrap_or_default();
+    let last = texts.last().map_or_default(String::as_str);
     let answer = last.strip_prefix("Server returned non-2xx status code: ");
     let answer = answer.or_else(|| last.strip_prefix("Server returned error response: "));
     if let Some(answer) = answer {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::catalog::Copy;
 
 /// An incomplete copy is removed after it has been seen unchanged for this long.
-const INCOMPLETE_AGE: Duration = Duration::from_secs(60 * 60);
+const INCOMPLETE_AGE: Duration = Duration::from_hours(1);
 /// The lower limit of the copy interval in the calculation of ages.
 const COPY_INTERVAL_MIN: Duration = Duration::from_secs(60);
 

@@ -55,7 +55,7 @@ const COPY_PAUSES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(
 /// After a second copy that the store has lost, and after many. A store that has lost nothing for the longer time begins again.
 const LOSS_PAUSES: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(3600)];
 /// After an upkeep that has failed, and after many.
-const UPKEEP_PAUSES: [Duration; 2] = [Duration::from_secs(600), Duration::from_secs(6 * 3600)];
+const UPKEEP_PAUSES: [Duration; 2] = [Duration::from_mins(10), Duration::from_hours(6)];
 /// How long a member that stops waits for the store.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 

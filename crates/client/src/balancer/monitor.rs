@@ -70,7 +70,7 @@ impl<'a> Monitor<'a> {
 
     /// The client's other slots.
     fn others(&self) -> Vec<Arc<Slot>> {
-        let list = self.balancer.upgrade().map(|balancer| balancer.list()).unwrap_or_default();
+        let list = self.balancer.upgrade().map_or_default(|balancer| balancer.list());
         list.iter().filter(|other| !Arc::ptr_eq(other, self.slot)).cloned().collect()
     }
 

@@ -214,7 +214,7 @@ pub(super) fn outcome(fields: &Fields) -> Option<Result<(), Failure>> {
         return Some(Ok(()));
     }
     let code = std::str::from_utf8(status).ok().and_then(|text| text.parse().ok());
-    let text = value("grpc-message").map(percent_decoded).unwrap_or_default();
+    let text = value("grpc-message").map_or_default(percent_decoded);
     Some(Err(Failure::Answered(rpc_error(code.map_or(Code::Unknown, Code::from_number), text))))
 }
 

@@ -209,10 +209,10 @@ impl Hub {
             return;
         }
         let Some(slot) = self.slots.get(&id) else { return };
-        if slot.push(reply) {
-            if let Some(slot) = self.slots.remove(&id) {
-                self.pause(id, slot);
-            }
+        if slot.push(reply)
+            && let Some(slot) = self.slots.remove(&id)
+        {
+            self.pause(id, slot);
         }
     }
 

@@ -23,7 +23,7 @@ use serde_json::Value;
 
 const MEGABYTE: u64 = 1 << 20;
 const DEFAULT_MEGABYTES: u64 = 100;
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 /// The time in the name of a backup, a digit for each zero. Sorts by time.
 const STAMP: &str = "0000-00-00T00-00-00.000";
 const COMPRESSED: &str = ".gz";

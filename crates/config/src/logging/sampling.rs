@@ -44,8 +44,8 @@ impl Sampler {
         };
         let counter = usize::try_from(message % COUNTERS as u64).unwrap_or_default();
         let counter = &self.counters[counter];
-        let before = counter
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |counter| Some(next(counter)));
+        let before =
+            counter.try_update(Ordering::Relaxed, Ordering::Relaxed, |counter| Some(next(counter)));
         next(before.unwrap_or_else(|unchanged| unchanged)) - second
     }
 }

@@ -69,7 +69,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
         match Context::load(&name) {
             Ok(context) => contexts.push((name, context)),
             Err(failure) => {
-                failure.report();
+                let _ = failure.report();
                 outcome = Err(Failure::silent(Exit::Error));
             }
         }

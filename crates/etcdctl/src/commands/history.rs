@@ -86,7 +86,7 @@ fn print_text(versions: &mut Versions<'_>, shows_values: bool) -> Result<(), Fai
         line(Style::Plain, "no version of this key is stored")?;
     }
     while let Some((event, stamp)) = versions.next()? {
-        let stamp = stamp.as_ref().map(stamp_text).unwrap_or_default();
+        let stamp = stamp.as_ref().map_or_default(stamp_text);
         describe(&event, &stamp, versions.peek(), shows_values, &mut line)?;
     }
     if versions.peek().is_some() {

@@ -185,7 +185,7 @@ fn copy(invocation: &Invocation) -> Result<(), Failure> {
         printable(prefix),
         header.revision,
         printable(destination),
-        context.map(|name| format!(" in the context {name}")).unwrap_or_default()
+        context.map_or_default(|name| format!(" in the context {name}"))
     );
     let needs_ttls = !is_same && invocation.flags.bool(LEASES.name);
     let source = read(&from, &source_calls, &header, needs_ttls)?;
@@ -307,7 +307,7 @@ fn last_deletion(session: &Session, prefix: &[u8]) -> Result<Found, Failure> {
 }
 
 fn deletion_text(Deletion { key, stamp, .. }: &Deletion) -> String {
-    let stamp = stamp.as_ref().map(stamp_text).unwrap_or_default();
+    let stamp = stamp.as_ref().map_or_default(stamp_text);
     format!("{} was deleted {}", printable(key), stamp.trim_start()).trim_end().to_owned()
 }
 

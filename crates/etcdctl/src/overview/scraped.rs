@@ -25,10 +25,8 @@ impl Default for Scraped {
 
 impl Scraped {
     pub(crate) fn record(&mut self, scrape: Result<&Metrics, &str>) {
-        self.error = scrape
-            .err()
-            .map(|error| format!("cannot read its /metrics ({error})"))
-            .unwrap_or_default();
+        self.error =
+            scrape.err().map_or_default(|error| format!("cannot read its /metrics ({error})"));
         match scrape {
             Ok(metrics) => {
                 self.history.record(self.started.elapsed().as_secs_f64(), totals(metrics));

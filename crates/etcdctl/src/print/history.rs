@@ -35,7 +35,7 @@ impl Encoder {
     }
 
     pub(crate) fn version(&mut self, event: Event, stamp: Option<&Stamp>) -> Result<(), Failure> {
-        self.stamps.extend(stamp.map(Stamp::encode_length_delimited_to_vec).unwrap_or_default());
+        self.stamps.extend(stamp.map_or_default(Stamp::encode_length_delimited_to_vec));
         if !self.is_json {
             let part = HistoryResponse { versions: vec![event], ..Default::default() };
             return self.out.write(part.encode_to_vec());

@@ -203,8 +203,7 @@ impl Simple {
                 ));
             }
             Some(error) => {
-                let cause =
-                    health.cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
+                let cause = health.cause.as_ref().map_or_default(|cause| format!(": {cause}"));
                 let line =
                     format!("{endpoint} is unhealthy: failed to commit proposal: {error}{cause}\n");
                 self.output.err.extend_from_slice(line.as_bytes());

@@ -173,7 +173,7 @@ async fn ask_once(
     if matches!(seen.status, Err(Missing::Login | Missing::Permission)) {
         seen.has_leader = has_leader(&client, &seen).await;
     }
-    let voter_states = view.as_ref().map(|(_, states)| states.clone()).unwrap_or_default();
+    let voter_states = view.as_ref().map_or_default(|(_, states)| states.clone());
     let view = view.map(|(view, _)| view).map_err(lack);
     Reply {
         response: Response { seen, member_id, view, voter_states },

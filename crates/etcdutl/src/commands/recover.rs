@@ -103,7 +103,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             ("data-dir", &to.data_dir().display().to_string()),
             ("revision", &revision.to_string()),
             ("new-revision", &new_revision),
-            ("peer-urls", &own.map(|own| own.peer_urls.join(",")).unwrap_or_default()),
+            ("peer-urls", &own.map_or_default(|own| own.peer_urls.join(","))),
             ("history-id", &id),
         ],
     );

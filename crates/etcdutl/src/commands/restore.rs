@@ -177,7 +177,7 @@ pub(super) fn complete(
 }
 
 fn id_text(history: &HistoryRecord) -> String {
-    history.id().map(|id| id.to_string()).unwrap_or_default()
+    history.id().map_or_default(|id| id.to_string())
 }
 
 /// Locks the new data directory. Also returns the final paths.

@@ -334,7 +334,7 @@ fn a_restart_is_allowed_only_if_no_finding_speaks_against_it() {
     });
     assert_eq!(new_ca, ("Warning ca-not-loaded 1".into(), true));
     let self_signed = may_restart(|it| {
-        (it.chains[0].periods, it.chains[0].issuer) = (Ok(vec![0..=1]), Issuer::Itself);
+        (it.chains[0].periods, it.chains[0].issuer) = (Ok(vec![0..=1; 1]), Issuer::Itself);
     });
     assert_eq!(self_signed, ("Warning certificate-invalid -".into(), false));
     let unhashed = may_restart(|it| {

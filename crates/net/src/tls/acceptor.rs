@@ -114,6 +114,7 @@ impl Acceptor {
     ///
     /// # Errors
     /// [`Rejected`] is for the log: the client has received an alert already, or is gone.
+    #[expect(clippy::result_large_err, reason = "returned once per connection")]
     pub async fn accept(
         &self,
         stream: Stream,
@@ -130,7 +131,7 @@ impl Acceptor {
         };
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         if let Some(own) = chain.first() {
-            let names = Certificate::read(own).map(|read| read.names).unwrap_or_default();
+            let names = Certificate::read(own).map_or_default(|read| read.names);
             if let Err(reason) = self.check(chain, &names, remote).await {
                 return Err(rejected(reason, server_name, Some(names)));
             }

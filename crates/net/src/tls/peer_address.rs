@@ -64,7 +64,7 @@ async fn check_names(dns_names: &[String], ip: IpAddr) -> Result<(), String> {
         }
     }
     let names = quote_list(dns_names);
-    let reason = error.map(|error| format!(" ({error})")).unwrap_or_default();
+    let reason = error.map_or_default(|error| format!(" ({error})"));
     Err(format!("tls: \"{ip}\" does not match any of DNSNames {names}{reason}"))
 }
 

@@ -19,7 +19,7 @@ use rcgen::{
 use super::Settings;
 use crate::Url;
 
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 /// The end of the year 9999, since 1970. Certificates have four digits for the year.
 const LAST_SECOND: Duration = Duration::from_secs(253_402_300_799);
 /// Of the directory and the key.

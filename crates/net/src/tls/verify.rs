@@ -50,7 +50,7 @@ impl AllowedNames {
 }
 
 fn names_of(certificate: &CertificateDer<'_>) -> Names {
-    Certificate::read(certificate).map(|read| read.names).unwrap_or_default()
+    Certificate::read(certificate).map_or_default(|read| read.names)
 }
 
 /// Verifies clients that connect, and that they are allowed ones.

@@ -214,7 +214,7 @@ impl User {
         loop {
             let waiting = {
                 let mut checks = self.checks.lock();
-                let waiting = checks.get_mut(&check).map(std::mem::take).unwrap_or_default();
+                let waiting = checks.get_mut(&check).map_or_default(std::mem::take);
                 if waiting.is_empty() {
                     checks.remove(&check);
                     return;

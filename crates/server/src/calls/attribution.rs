@@ -73,9 +73,9 @@ impl AttributedCall<'_> {
             [key, range_end].map(|part| self.request.slice_ref(part));
         request.user = self.user().into();
         request.address =
-            self.metadata.origin.as_ref().map(|origin| origin.host.clone()).unwrap_or_default();
+            self.metadata.origin.as_ref().map_or_default(|origin| origin.host.clone());
         request.response_bytes = outcome.map_or(0, Answer::body_bytes);
-        request.code = outcome.err().map(|error| error.code().to_string()).unwrap_or_default();
+        request.code = outcome.err().map_or_default(|error| error.code().to_string());
         self.calls.load.clients.add_slow_request(request);
     }
 

@@ -85,7 +85,7 @@ fn host_settings(health: &Health) -> pb::HostSettings {
         |path: &Path| std::path::absolute(path).unwrap_or_default().display().to_string();
     let mut host = pb::HostSettings::default();
     host.data_dir = absolute(&config.data_dir);
-    host.wal_dir = config.wal_dir.as_deref().map(absolute).unwrap_or_default();
+    host.wal_dir = config.wal_dir.as_deref().map_or_default(absolute);
     host.encryption_key_file = absolute(config.encryption.key_file.as_ref());
     host.joins = !config.joining.urls.is_empty();
     host

@@ -134,7 +134,7 @@ fn latency(metrics: &Metrics, latency: Latency) -> Buckets {
     let hop = |hop: Hop| {
         let histogram: Option<Arc<Histogram>> =
             metrics.commit_hop_duration_seconds.get([hop.name()]);
-        histogram.map(|histogram| read(&histogram)).unwrap_or_default()
+        histogram.map_or_default(|histogram| read(&histogram))
     };
     match latency {
         Latency::Write => read(&metrics.requests.writes),

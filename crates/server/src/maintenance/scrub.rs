@@ -14,7 +14,7 @@ const SLICE_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between two passes is this many times the duration of a pass, within the bounds below.
 const PASS_PAUSE_FACTOR: u32 = 100;
 const PASS_PAUSE_MIN: Duration = Duration::from_secs(60);
-const PASS_PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
+const PASS_PAUSE_MAX: Duration = Duration::from_hours(24);
 
 pub(crate) async fn run(node: &Node, reader: &Reader) {
     let mut pause = PASS_PAUSE_MIN;

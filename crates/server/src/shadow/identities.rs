@@ -35,7 +35,7 @@ pub(super) fn describe(identity: &Settings, url: &str) -> String {
     let Some(file) = files.into_iter().find(|file| !file.as_os_str().is_empty()) else {
         return format!("without a certificate, trusting {trust}");
     };
-    let name = tls::names(file).map(|names| names.common_name).unwrap_or_default();
+    let name = tls::names(file).map_or_default(|names| names.common_name);
     format!("with {} (common name {name:?}), trusting {trust}", file.display())
 }
 

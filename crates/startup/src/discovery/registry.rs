@@ -26,7 +26,7 @@ const POLL: Duration = Duration::from_millis(500);
 /// Exponential backoff: the pause after n consecutive failures is 2ⁿ seconds, with n capped at this value.
 const PAUSE_EXPONENT_MAX: u32 = 8;
 /// The ping interval if keepalive is disabled: longer than any call.
-const NO_PINGS: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const NO_PINGS: Duration = Duration::from_hours(365 * 24);
 
 /// Why a member cannot join the list. Temporary failures are not among these: they are retried.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,7 @@ use retcd_storage::data_dir;
 use serde::{Deserialize, Serialize};
 
 /// How long the status of the member reports a replacement.
-const REPORT_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
+const REPORT_PERIOD: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ReplacementHistory {

@@ -57,7 +57,7 @@ pub fn amounts(of: &mut Amounts) -> [(&'static str, &mut i64); 6] {
 }
 
 /// The limits of one call. They are few, and need no allocation.
-pub type CallLimits<'a> = SmallVec<[&'a Arc<Limit>; 4]>;
+pub type CallLimits<'a> = SmallVec<&'a Arc<Limit>, 4>;
 
 /// One limit, with its use at this member.
 #[derive(Debug)]
@@ -169,7 +169,7 @@ impl LimitTable {
                 Subject::Prefix(prefix) => table.positions(prefix).next(),
                 Subject::User(_) => None,
             };
-            let used = old.map(|old| old.used.clone()).unwrap_or_default();
+            let used = old.map_or_default(|old| old.used.clone());
             if old.is_some_and(|old| old.allowed != allowed) {
                 used.meter.lock().forgive();
             }

@@ -193,7 +193,7 @@ impl Batch {
     }
 
     fn last(&self) -> Revision {
-        self.rows.last().map(|row| row.version.revision()).unwrap_or_default()
+        self.rows.last().map_or_default(|row| row.version.revision())
     }
 
     fn key(&self, position: usize) -> &[u8] {

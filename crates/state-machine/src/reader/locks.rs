@@ -132,7 +132,7 @@ impl Reader {
         let first = &mut claims[0];
         let request = HistoryRequest { key: first.key.clone(), limit: 1, ..Default::default() };
         let newest = self.history(&request)?.versions.pop().and_then(|event| event.kv);
-        let value = newest.map(|kv| kv.value).unwrap_or_default();
+        let value = newest.map_or_default(|kv| kv.value);
         // A copy, so that the rest of the value is freed.
         first.value = Bytes::copy_from_slice(&value[..value.len().min(HOLDER_BYTES)]);
         let stamp = |revision| {

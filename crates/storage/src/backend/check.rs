@@ -506,7 +506,7 @@ impl Pages {
             lists.push(list);
         }
         for list in lists {
-            let mut numbers = list.chunks_exact(8).map(|number| u64_at(number, 0));
+            let mut numbers = list.as_chunks::<8>().0.iter().map(|number| u64_at(number, 0));
             let count = numbers.next().and_then(|count| usize::try_from(count).ok());
             let Some(count) = count.filter(|count| *count <= numbers.len()) else {
                 return damaged("a list of free pages is damaged");

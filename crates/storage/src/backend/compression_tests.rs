@@ -189,7 +189,7 @@ fn the_file_of_an_older_release_is_compressed_only_when_it_is_rewritten() {
     assert!(sizes.after_bytes < sizes.before_bytes / 8, "{sizes:?}");
     drop(backend);
     let backend = open(&path);
-    assert!(Bucket::ALL.map(|bucket| all(&backend, bucket, b"")) == before);
+    assert_eq!(Bucket::ALL.map(|bucket| all(&backend, bucket, b"")), before);
 }
 
 #[test]

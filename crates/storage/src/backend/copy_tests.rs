@@ -112,5 +112,5 @@ fn the_sample_of_the_record_stream_is_read() {
         decoded(&dir.path().join("copy"), options(), include_bytes!("samples/records-1.bin"));
     assert_eq!(copy.format(), Format::Compressed);
     let expected = [objects("pod", 2..5), vec![record(MANY, b"small")]].concat();
-    assert!(all(&copy, Bucket::Key, b"") == entries(&expected));
+    assert_eq!(all(&copy, Bucket::Key, b""), entries(&expected));
 }

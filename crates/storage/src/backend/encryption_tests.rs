@@ -39,7 +39,7 @@ fn fill(backend: &LmdbBackend) -> Records {
 
 fn assert_whole(backend: &LmdbBackend, records: &Records) {
     change(backend, Bucket::AuthUsers, b"secret-gone", None);
-    assert!(all(backend, Bucket::Key, &[]) == entries(records));
+    assert_eq!(all(backend, Bucket::Key, &[]), entries(records));
     assert_eq!(
         all(backend, Bucket::AuthUsers, b"secret-b"),
         USERS[1..].iter().map(|user| (user.to_vec(), b"secret-hash".to_vec())).collect::<Vec<_>>()

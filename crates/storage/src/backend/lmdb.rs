@@ -149,7 +149,7 @@ impl LmdbBackend {
     /// # Errors
     /// [`Error::MissingKey`].
     pub fn check_keys(path: &Path, keys: &Keys) -> Result<Vec<KeyId>, Error> {
-        let ids = check::check(path, false).map(|needs| needs.key_ids).unwrap_or_default();
+        let ids = check::check(path, false).map_or_default(|needs| needs.key_ids);
         require_keys(path, keys, &ids).map(|()| ids)
     }
 

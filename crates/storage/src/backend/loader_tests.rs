@@ -32,7 +32,7 @@ fn assert_content(backend: &LmdbBackend, model: &Model) {
         model.iter().map(|(main, value)| (key(*main).as_bytes().to_vec(), value.clone()));
     assert!(all(backend, Bucket::Key, b"").into_iter().eq(expected));
     for (main, value) in model {
-        assert!(backend.get(Bucket::Key, key(*main).as_bytes()).unwrap().as_ref() == Some(value));
+        assert_eq!(backend.get(Bucket::Key, key(*main).as_bytes()).unwrap().as_ref(), Some(value));
     }
 }
 

@@ -160,7 +160,7 @@ impl<'a> Writer<'a> {
     /// Empty if there is no record.
     pub(super) fn last_record_key(&self) -> heed::Result<Vec<u8>> {
         let last = self.env.bucket(Bucket::Key).last(&self.txn)?;
-        Ok(last.map(|(key, _)| key.to_vec()).unwrap_or_default())
+        Ok(last.map_or_default(|(key, _)| key.to_vec()))
     }
 
     /// Puts a record, and updates the `last` key. A record after all others is appended, which fills pages completely.

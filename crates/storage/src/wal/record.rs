@@ -144,7 +144,7 @@ impl Encoder {
         let mut head = Head::default();
         head.field(1, snapshot.index);
         head.field(2, snapshot.term);
-        let conf_state = snapshot.conf_state.as_ref().map(encode_conf_state).unwrap_or_default();
+        let conf_state = snapshot.conf_state.as_ref().map_or_default(encode_conf_state);
         if snapshot.conf_state.is_some() {
             head.length(3, conf_state.len());
         }

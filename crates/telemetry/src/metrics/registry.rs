@@ -81,7 +81,7 @@ impl Gauge {
 
 fn add_float(cell: &AtomicU64, difference: f64) {
     let add = |bits| Some((f64::from_bits(bits) + difference).to_bits());
-    let _ = cell.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+    let _ = cell.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
 }
 
 /// Shards of a histogram. With more threads than this, several share one.

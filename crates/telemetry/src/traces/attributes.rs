@@ -100,7 +100,7 @@ fn range(range: &pb::RangeRequest) -> Vec<Attribute> {
 }
 
 fn txn(txn: &pb::TxnRequest, message: &[u8]) -> Vec<Attribute> {
-    let compared = txn.compare.first().map(|compare| &compare.key[..]).unwrap_or_default();
+    let compared = txn.compare.first().map_or_default(|compare| &compare.key[..]);
     let (key, kind, lease) = match txn.success.first().and_then(|op| op.request.as_ref()) {
         Some(Request::RequestRange(range)) => (&range.key[..], "range", 0),
         Some(Request::RequestPut(put)) => (&put.key[..], "put", put.lease),

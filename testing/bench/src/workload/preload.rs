@@ -80,7 +80,7 @@ impl Workload for Preload {
 impl Operation for Loader {
     async fn once(&mut self, channel: &mut Channel) -> Result<u64, CallError> {
         let take = |rest: u64| Some(rest.saturating_sub(self.size));
-        let before = self.rest.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let before = self.rest.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         let ops = before.unwrap_or_else(|rest| rest).min(self.size);
         if self.size == 1 {
             self.batch.put_one(channel).await

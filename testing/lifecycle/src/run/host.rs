@@ -253,7 +253,7 @@ impl Host {
     }
 
     pub(super) fn observation(&self) -> Observation {
-        self.running.as_ref().map(|running| running.monitor.latest()).unwrap_or_default()
+        self.running.as_ref().map_or_default(|running| running.monitor.latest())
     }
 
     /// The last warning or error of its process.

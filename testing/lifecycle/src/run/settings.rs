@@ -37,7 +37,7 @@ impl Settings {
     pub(super) fn new(setup: &Choices, dir: &Path, pods: Option<&Pods>) -> Self {
         let authority = setup.contains(&Choice::Mtls).then(Authority::new);
         if let Some(authority) = &authority {
-            let of_pods = pods.map(Pods::certificate_hosts).unwrap_or_default();
+            let of_pods = pods.map_or_default(Pods::certificate_hosts);
             let hosts: Vec<_> =
                 of_pods.iter().map(String::as_str).chain(["127.0.0.1", "localhost"]).collect();
             for name in ["member", "root", "user"] {

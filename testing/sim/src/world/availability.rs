@@ -221,7 +221,7 @@ impl World {
 
     /// The members of the cluster that run and serve clients.
     fn serving(&mut self) -> Vec<u64> {
-        let members = self.leader().map(|leader| leader.reader.members()).unwrap_or_default();
+        let members = self.leader().map_or_default(|leader| leader.reader.members());
         let ids = members.into_iter().map(|member| member.id);
         ids.filter(|id| self.members.get(id).is_some_and(Member::serves_clients)).collect()
     }

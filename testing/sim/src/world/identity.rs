@@ -117,7 +117,7 @@ impl World {
             return;
         }
         let newest = self.environment.checkers.agreement.newest_configuration();
-        let voters = newest.map(|newest| newest.voters.clone()).unwrap_or_default();
+        let voters = newest.map_or_default(|newest| newest.voters.clone());
         let lost = keys.iter().filter_map(|key| Some((*key, self.lose_disk(*key)?)));
         let members: Vec<_> = lost.collect();
         self.environment.newcomers.simultaneous_losses += 1;

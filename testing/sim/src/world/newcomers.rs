@@ -198,7 +198,7 @@ impl World {
     pub(super) fn newest_members(&self) -> Vec<cluster::Member> {
         let processes = self.members.values().filter_map(|member| member.process.as_ref());
         let furthest = processes.max_by_key(|process| process.reader.applied_index());
-        furthest.map(|process| process.reader.members()).unwrap_or_default()
+        furthest.map_or_default(|process| process.reader.members())
     }
 
     pub(super) fn may_lose(&self, key: u64) -> bool {

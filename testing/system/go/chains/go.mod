@@ -1,3 +1,3 @@
 module retcd.test/chains
 
-go 1.26
+go 1.27.0

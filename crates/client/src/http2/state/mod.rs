@@ -323,10 +323,10 @@ impl State {
     // ---- for the driver ----
 
     fn wake_driver(&mut self) {
-        if std::mem::take(&mut self.is_asleep) {
-            if let Some(driver) = &self.driver {
-                driver.wake_by_ref();
-            }
+        if std::mem::take(&mut self.is_asleep)
+            && let Some(driver) = &self.driver
+        {
+            driver.wake_by_ref();
         }
     }
 
@@ -560,7 +560,7 @@ impl State {
     fn receive_go_away(&mut self, body: &[u8], woken: &mut Vec<Waker>) -> Result<(), End> {
         let (last, rest) = body.split_at_checked(4).ok_or_else(|| End::new(BAD_LENGTH))?;
         let last = number(last)? & STREAM_ID_MAX;
-        let reason = rest.get(4..).map(String::from_utf8_lossy).unwrap_or_default();
+        let reason = rest.get(4..).map_or_default(String::from_utf8_lossy);
         self.phase = Phase::Draining;
         woken.extend(self.monitored.on_close.take());
         for (id, stream) in &mut self.streams {

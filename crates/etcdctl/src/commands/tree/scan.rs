@@ -159,7 +159,7 @@ impl<'a> Scan<'a> {
         {
             if let Some(row) = part.row.map(|at| &mut self.rows[at]) {
                 (row.total, row.children) = (part.total, part.children);
-                row.rank_min = part.largest.peek().map(|lowest| lowest.0).unwrap_or_default();
+                row.rank_min = part.largest.peek().map_or_default(|lowest| lowest.0);
             }
             let Some(parent) = self.path.last_mut() else { return };
             parent.total.add(part.total);

@@ -65,7 +65,7 @@ fn a_stream_serves_its_requests_behind_a_download_that_is_not_read() {
 fn a_slow_upload_gets_signs_of_life() {
     let mut raw = Raw::new(10);
     raw.send(&open(1, "/echo"));
-    for part in message(50_000, 0).chunks_exact(frame::BODY_BYTES_MAX) {
+    for part in message(50_000, 0).as_chunks::<{ frame::BODY_BYTES_MAX }>().0 {
         raw.connection.now += Duration::from_secs(10);
         assert_eq!(raw.send(&framed(kind::DATA, 0, 1, part))[0].0.kind, kind::WINDOW_UPDATE);
     }

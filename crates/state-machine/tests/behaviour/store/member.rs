@@ -52,7 +52,7 @@ impl Member {
     ) -> Result<Response, Rejection> {
         let id = self.log.len() as u64 + 1;
         let (username, auth_revision) =
-            self.caller.clone().map(|caller| (caller.user, caller.revision)).unwrap_or_default();
+            self.caller.clone().map_or_default(|caller| (caller.user, caller.revision));
         request.header =
             Some(pb::RequestHeader { id, username, auth_revision, ..Default::default() });
         let applied = self.commit(EntryType::EntryNormal, request.encode_to_vec());

@@ -190,7 +190,7 @@ impl Model {
             version: old.as_ref().map_or(1, |old| old.version + 1),
         };
         if request.ignore_value {
-            kv.value = old.as_ref().map(|old| old.value.clone()).unwrap_or_default();
+            kv.value = old.as_ref().map_or_default(|old| old.value.clone());
         }
         if request.ignore_lease {
             kv.lease = old.as_ref().map_or(0, |old| old.lease);

@@ -156,7 +156,7 @@ impl Name {
         put_field(&mut out, 1, &metadata);
         put_field(&mut out, 2, text);
         let text_start = out.len() - rest;
-        for part in out[text_start..].chunks_exact_mut(UNIQUE_EVERY_BYTES) {
+        for part in out[text_start..].as_chunks_mut::<UNIQUE_EVERY_BYTES>().0 {
             let digits =
                 random.next().to_le_bytes().into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
             for (byte, digit) in part.iter_mut().zip(digits) {

@@ -85,7 +85,7 @@ impl Run {
 }
 
 async fn write_keys(mut targets: Targets, ledger: Ledger, prefix: String) {
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         // Only acknowledged writes matter.
         let _ = ledger.put(targets.next().await, &format!("{prefix}{number}")).await;
     }

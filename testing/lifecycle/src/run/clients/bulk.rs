@@ -120,7 +120,7 @@ fn object_template(rng: &mut Rng) -> Vec<u8> {
     const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz";
     let mut text = Vec::new();
     while text.len() < OBJECT_BYTES - 50 {
-        for end in [b':', b','] {
+        for end in *b":," {
             text.push(b'"');
             text.extend((0..3 + rng.below(9)).map(|_| LETTERS[rng.index(LETTERS.len())]));
             text.extend([b'"', end]);

@@ -328,7 +328,7 @@ async fn calls_with_the_tls_of_tonic_leave_a_server_that_drains() {
     // Each connection starts to drain at its first call, which stays open and so keeps the socket.
     let acceptor = authority.acceptor("service", &["h2"], false);
     tokio::spawn(async move {
-        for number in 0.. {
+        for number in 0..i32::MAX {
             let socket = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
             let mut connection = h2::server::handshake(socket).await.unwrap();
             tokio::spawn(async move {

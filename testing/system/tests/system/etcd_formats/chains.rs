@@ -123,14 +123,14 @@ fn own() -> CertificateParams {
 }
 
 fn self_signed(params: CertificateParams) -> Made {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let der = params.self_signed(&key).unwrap().der().clone();
     Made { der, issuer: Issuer::new(params, key) }
 }
 
 impl Made {
     fn sign(&self, params: CertificateParams) -> Made {
-        self.sign_key(params, KeyPair::generate().unwrap())
+        self.sign_key(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
     }
 
     fn sign_key(&self, params: CertificateParams, key: KeyPair) -> Made {
@@ -298,13 +298,16 @@ fn detours(server: Option<&'static str>, cases: &mut Vec<Case>) {
     let leaf = two.sign(own());
     let mut old = authority("root");
     old.not_after = rcgen::date_time_ymd(2020, 1, 1);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let expired = old.self_signed(&key).unwrap().der().clone();
     let renewed = authority("root").self_signed(&key).unwrap().der().clone();
     let renewed_issuer = Made { der: renewed.clone(), issuer: Issuer::new(authority("root"), key) };
     let of_renewed = renewed_issuer.sign(own()).der;
     // Two authorities that have signed each other.
-    let (key, back_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let (key, back_key) = (
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     let first = Made { der: root.der.clone(), issuer: Issuer::new(authority("first"), key) };
     let second = first.sign_key(authority("second"), back_key);
     let first_by_second = second.sign(authority("first")).der;

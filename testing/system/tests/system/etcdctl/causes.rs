@@ -96,7 +96,7 @@ fn every_kind_of_command_names_an_expired_certificate() {
     let (authority, port) = (Authority::new(), Port::reserve());
     let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     params.not_after = date_time_ymd(2001, 1, 1);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     std::fs::write(authority.path("member.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
     std::fs::write(authority.path("member.key"), key.serialize_pem()).unwrap();
     let _member = start_with_tls(&server_binary(), &authority, &port, &[]);

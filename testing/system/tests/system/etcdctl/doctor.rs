@@ -510,7 +510,7 @@ async fn a_missing_or_failed_login_is_reported_as_such() {
 
 #[test]
 fn expiring_and_expired_certificates_are_found() {
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
     let now = SystemTime::now();
     let [current, retired] =
         [now + 20 * DAY, now - DAY].map(|end| Authority::with(&|it| it.not_after = end.into()));

@@ -75,7 +75,8 @@ async fn errors_of_a_status_are_shown() {
 
 #[tokio::test]
 async fn a_missing_or_refused_login_is_no_member_that_is_down() {
-    let (files, key) = (Authority::new(), KeyPair::generate().unwrap());
+    let (files, key) =
+        (Authority::new(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     std::fs::write(files.path("jwt.key"), key.serialize_pem()).unwrap();
     let jwt = format!("--auth-token=jwt,priv-key={},sign-method=ES256", files.file("jwt.key"));
     for server in servers() {

@@ -254,8 +254,10 @@ fn certificates_must_be_valid_and_match_their_keys() {
     let Some((_member, dir)) = etcd(&[]) else { return };
     let (authority, other) = (Authority::new(), Authority::new());
     authority.sign("good", &["localhost"]);
-    let (key, mut params) =
-        (rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::default());
+    let (key, mut params) = (
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        rcgen::CertificateParams::default(),
+    );
     params.not_after = rcgen::date_time_ymd(2001, 1, 15);
     std::fs::write(authority.path("old.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
     std::fs::write(authority.path("old.key"), key.serialize_pem()).unwrap();

@@ -294,7 +294,7 @@ fn recover_keeps_the_peer_url_and_changes_no_file() {
     let new = root.path().join("new").display().to_string();
     let outcome = etcdutl(&["recover", old.to_str().unwrap(), "--data-dir", &new]);
     assert!(outcome.stderr.contains(r#""peer-urls": "http://a:1""#), "{}", outcome.stderr);
-    assert!(files() == before);
+    assert_eq!(files(), before);
 }
 
 #[test]

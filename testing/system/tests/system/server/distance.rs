@@ -226,7 +226,7 @@ async fn responses_keep_their_order_when_some_leases_are_gone() {
     let ids = [1, 2, 9, 3].repeat(5000);
     let expected = [(1, 600), (2, 0), (9, 0), (3, 600)].repeat(5000);
     for slot in cluster.slots() {
-        assert!(in_time(renew(cluster.channel(slot), &ids)).await.unwrap() == expected);
+        assert_eq!(in_time(renew(cluster.channel(slot), &ids)).await.unwrap(), expected);
     }
 }
 

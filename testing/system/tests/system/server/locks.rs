@@ -264,7 +264,7 @@ const REVOKE_PERIOD: usize = 7;
 /// The time to live of leases, in seconds.
 const TTL: i64 = 3;
 /// The time limit of the whole test, on a busy machine.
-const TEST_TIMEOUT: Duration = Duration::from_secs(900);
+const TEST_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// What happened at one lock.
 #[derive(Debug, Default)]

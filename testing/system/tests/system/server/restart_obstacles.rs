@@ -17,7 +17,7 @@ use super::tls_members;
 use crate::fixture::put;
 
 const RESTART: &str = "RESTART_WOULD_FAIL";
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 fn has_condition(endpoint: &str, code: &str) -> bool {
     http::get(endpoint, "/metrics").body.contains(&format!("condition{{code=\"{code}\""))

@@ -127,7 +127,7 @@ fn distance_and_slow_applies_cost_neither_safety_nor_availability() {
 fn encryption_stamps_and_limits_lose_nothing() {
     let sum = run_seeds(Plan::with_protection, Duration::ZERO);
     assert!(sum.acknowledged_writes > sum.runs * 20, "{sum:?}");
-    assert!(simulate(Plan::with_protection(2), true) == simulate(Plan::with_protection(2), true));
+    assert_eq!(simulate(Plan::with_protection(2), true), simulate(Plan::with_protection(2), true));
 }
 
 /// The same variables choose the seeds.

@@ -33,7 +33,10 @@ impl Connection {
         let key = PrivateKeyDer::from_pem_file(ca.path(&format!("{name}.key"))).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(read("ca")).unwrap();
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let provider = Arc::new(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider());
+        let config =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let config = config.unwrap().with_root_certificates(roots);
         let mut config = config.with_client_auth_cert(vec![read(name)], key).unwrap();
         config.alpn_protocols = vec![b"h2".to_vec()];
         let host = "127.0.0.1".try_into().unwrap();
