@@ -24,6 +24,11 @@ pub fn go_program(source: &str) -> Option<PathBuf> {
     let lock = File::create(program.with_extension("lock")).expect("a lock file can be created");
     lock.lock().expect("a file can be locked");
     let mut build = Command::new("go");
+    // Go itself treats a module's toolchain as a minimum, and would use a newer one.
+    let module = std::fs::read_to_string(source.join("go.mod")).unwrap_or_default();
+    if let Some(toolchain) = module.lines().find_map(|line| line.strip_prefix("toolchain ")) {
+        build.env("GOTOOLCHAIN", toolchain);
+    }
     let built =
         build.current_dir(source).args(["build", "-buildvcs=false", "-o"]).arg(&program).output();
     match built {
