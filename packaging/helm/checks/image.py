@@ -22,10 +22,16 @@ def build(programs: Path, root: Path) -> Path:
         directory.chmod(0o1777)
     for name in ("etcd", "etcdctl", "etcdutl"):
         shutil.copy(programs / name, root / "usr/local/bin")
-        # Released programs are static; those of `cargo build` are not.
-        libraries = subprocess.run(["ldd", programs / name], capture_output=True, text=True).stdout
-        for library in re.findall(r"(/\S+) \(", libraries):
-            copy = root / library.lstrip("/")
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(library, copy)
+        _copy_libraries(programs / name, root)
     return root
+
+
+def _copy_libraries(program: Path, root: Path) -> None:
+    """Released programs are static, but those of `cargo build` need a loader and libraries."""
+    listing = subprocess.run(["ldd", program], capture_output=True, text=True).stdout
+    for name, source in re.findall(r"(?:(\S+) => )?(/\S+) \(", listing):
+        # The image has no ld.so.cache, so each library must be in a default directory, wherever the
+        # host keeps it. The loader is listed by its absolute path, which the join preserves.
+        copy = root / Path("/usr/lib", name or source).relative_to("/")
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(source, copy)
