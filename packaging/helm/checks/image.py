@@ -29,9 +29,10 @@ def build(programs: Path, root: Path) -> Path:
 def _copy_libraries(program: Path, root: Path) -> None:
     """Released programs are static, but those of `cargo build` need a loader and libraries."""
     listing = subprocess.run(["ldd", program], capture_output=True, text=True).stdout
-    for name, source in re.findall(r"(?:(\S+) => )?(/\S+) \(", listing):
-        # The image has no ld.so.cache, so each library must be in a default directory, wherever the
-        # host keeps it. The loader is listed by its absolute path, which the join preserves.
-        copy = root / Path("/usr/lib", name or source).relative_to("/")
+    files = {name or path: Path(path) for name, path in re.findall(r"(?:(\S+) => )?(/\S+) \(", listing)}
+    for name, source in files.items():
+        # The image has no ld.so.cache, so libraries go into libc's directory, which the loader
+        # searches by default. The loader's own name is an absolute path, so it stays at that path.
+        copy = root / (files["libc.so.6"].parent / name).relative_to("/")
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(source, copy)
