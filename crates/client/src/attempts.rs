@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::backoff::{BACKOFF, jittered};
 use crate::balancer::{Pick, Route};
-use crate::error::{Failure, internal};
+use crate::error::{Failure, internal, is_unavailable};
 use crate::http2::{
     Call, Connection, FRAME_BYTES, Failover, First, Metadata, Payload, Reading, Request,
 };
@@ -325,7 +325,7 @@ impl Client {
                 }
                 _ if unavailable == UNAVAILABLE_MAX => return Err(failure.into()),
                 Failure::Answered(RpcError::NoLeader) if needs_leader => unavailable += 1,
-                _ if is_idempotent && is_unavailable(&failure) => {
+                _ if is_idempotent && is_interrupted(&failure) => {
                     unavailable += 1;
                     if matches!(retry, Retry::Idempotent | Retry::Proposal)
                         && !progress.is_logging_in
@@ -452,10 +452,10 @@ impl Progress {
     }
 }
 
-fn is_unavailable(failure: &Failure) -> bool {
+fn is_interrupted(failure: &Failure) -> bool {
     match failure {
         Failure::Lost(_) => true,
-        Failure::Answered(error) => error.code() == Code::Unavailable,
+        Failure::Answered(error) => is_unavailable(error),
         Failure::Unconnected(_) | Failure::Unsent(_) => false,
     }
 }

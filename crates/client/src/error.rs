@@ -139,17 +139,8 @@ impl Error {
     /// Whether another member, or the same one a little later, may not return this error.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
-            // etcd returns these with other codes during an election or a shutdown.
-            Error::Rpc(
-                RpcError::NotPrimaryLessor
-                | RpcError::ProposalDropped
-                | RpcError::RaftStopped
-                | RpcError::Canceled
-                | RpcError::ContextCanceled
-                | RpcError::ContextDeadlineExceeded,
-            )
-            | Error::ConnectionLost(_) => true,
-            Error::Rpc(error) => matches!(error.code(), Code::Unavailable | Code::Internal),
+            Error::Rpc(RpcError::ContextDeadlineExceeded) | Error::ConnectionLost(_) => true,
+            Error::Rpc(error) => is_unavailable(error) || error.code() == Code::Internal,
             Error::DeadlineExceeded { .. }
             | Error::WatchRefused(_)
             | Error::BadEndpoint(_)
@@ -230,6 +221,19 @@ impl Error {
     }
 }
 
+/// Whether an error means that its member cannot serve calls at the moment.
+pub(crate) fn is_unavailable(error: &RpcError) -> bool {
+    match error {
+        // etcd returns these with other codes during an election or a shutdown.
+        RpcError::NotPrimaryLessor
+        | RpcError::ProposalDropped
+        | RpcError::RaftStopped
+        | RpcError::Canceled
+        | RpcError::ContextCanceled => true,
+        error => error.code() == Code::Unavailable,
+    }
+}
+
 /// Whether this client, a member or a proxy may have dropped the response to an executed request
 /// for its size. A server that refuses an oversized request uses the first of these texts too.
 fn is_oversized_response(error: &RpcError) -> bool {
@@ -287,7 +291,7 @@ pub(crate) enum Failure {
     Unconnected(String),
     /// There was a connection, but it closed before the request was put on it, or the server says that it never looked at it.
     Unsent(String),
-    /// The connection broke, or the stream was reset, while the request was under way.
+    /// The connection broke, or the stream ended without a status, after the request was sent.
     Lost(String),
     /// The server answered with an error.
     Answered(RpcError),

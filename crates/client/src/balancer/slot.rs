@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use retcd_api::error::{Code, RpcError};
+use retcd_api::error::RpcError;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -12,7 +12,7 @@ use super::Balancer;
 use super::monitor::Monitor;
 use super::source::{Connected, Source};
 use crate::backoff::exponential;
-use crate::error::Failure;
+use crate::error::{Failure, is_unavailable};
 use crate::http2::Connection;
 
 /// The longest pause between dials while other endpoints serve the calls.
@@ -77,7 +77,7 @@ impl Health {
     pub(super) fn of_error(error: &RpcError) -> Self {
         match error {
             RpcError::NotSupportedForLearner => Health::Learner,
-            error if error.code() == Code::Unavailable => Health::Unavailable,
+            error if is_unavailable(error) => Health::Unavailable,
             _ => Health::Healthy,
         }
     }

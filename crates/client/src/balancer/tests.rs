@@ -21,10 +21,20 @@ enum Behavior {
     Refuse(RpcError),
     /// Sends the bytes of a response one by one, and answers no probe meanwhile.
     Trickle,
+    /// Ends each stream without a status.
+    Stop(Ending),
     /// Never sends SETTINGS.
     Silent,
     /// Closes each connection.
     Close,
+}
+
+/// The frame that ends a stream.
+#[derive(Clone, Copy, PartialEq)]
+enum Ending {
+    Headers,
+    Data,
+    Trailers,
 }
 
 #[derive(Default)]
@@ -123,6 +133,14 @@ impl Members {
                 } else if let Behavior::Refuse(error) = &behavior {
                     trailers.insert("grpc-status", 14.into());
                     trailers.insert("grpc-message", error.message().parse().unwrap());
+                } else if let Behavior::Stop(ending) = behavior {
+                    let is_last = ending == Ending::Headers;
+                    let mut body = respond.send_response(Response::new(()), is_last).ok()?;
+                    return match ending {
+                        Ending::Headers => None,
+                        Ending::Data => body.send_data(Vec::new().into(), true).ok(),
+                        Ending::Trailers => body.send_trailers(HeaderMap::new()).ok(),
+                    };
                 }
                 let mut body = respond.send_response(Response::new(()), false).ok()?;
                 for (index, byte) in message.into_iter().enumerate() {
@@ -198,6 +216,34 @@ async fn writes_skip_a_learner_and_a_member_without_a_leader() {
     members.at(1).behavior = Behavior::Refuse(RpcError::NotSupportedForLearner);
     assert_eq!(puts(&client, 9).await, 0);
     assert_eq!(members.counts("Put"), [1, 1, 9]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_idempotent_calls_are_retried_after_an_etcd_member_has_interrupted_them() {
+    let endings = [Ending::Headers, Ending::Data, Ending::Trailers].map(Behavior::Stop);
+    let errors = [RpcError::RaftStopped, RpcError::ContextCanceled, RpcError::ProposalDropped];
+    for behavior in endings.into_iter().chain(errors.map(Behavior::Refuse)) {
+        // The client's next call goes to the faulty member.
+        let start = async || {
+            let (members, client) = Members::start(2);
+            reads(&client, 4).await;
+            members.at((client.balancer.next_position() + 1) % 2).behavior = behavior.clone();
+            (0..2).for_each(|n| members.at(n).calls.clear());
+            (members, client)
+        };
+        let (members, client) = start().await;
+        reads(&client, 1).await;
+        assert_eq!(members.counts("Range"), [1, 1]);
+
+        let (members, client) = start().await;
+        client.lease_revoke(7).await.unwrap();
+        assert_eq!(members.counts("LeaseRevoke"), [1, 1]);
+
+        let (members, client) = start().await;
+        let error = client.put(Put::new("k", "v")).await.unwrap_err();
+        assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+        assert_eq!(members.counts("Put").iter().sum::<usize>(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

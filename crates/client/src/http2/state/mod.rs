@@ -481,7 +481,7 @@ impl State {
             stream.is_closed = true;
             stream.finish(Err(failure), woken);
         } else if head.has(flag::END_STREAM) {
-            stream.finish(Err(internal(NO_TRAILERS)), woken);
+            stream.finish(Err(no_trailers()), woken);
         } else {
             stream.announce_room(head.stream, &mut self.output);
             if stream.incoming.is_read_early() {
@@ -518,9 +518,9 @@ impl State {
         let outcome = match fields::outcome(&self.fields) {
             Some(Ok(())) if stream.incoming.is_cut() => Err(internal("the answer breaks off")),
             Some(outcome) => outcome,
-            None if stream.has_head => Err(internal(NO_TRAILERS)),
+            None if stream.has_head => Err(no_trailers()),
             None if status != Some(200) => Err(Failure::Answered(http_error(status))),
-            None if is_last => Err(internal(NO_TRAILERS)),
+            None if is_last => Err(no_trailers()),
             None => {
                 stream.has_head = true;
                 if stream.incoming.is_read_early() {
@@ -602,7 +602,6 @@ impl State {
 
 const BAD_LENGTH: &str = "a frame has the wrong length";
 const BAD_PADDING: &str = "a frame has more padding than body";
-const NO_TRAILERS: &str = "server closed the stream without sending trailers";
 
 fn number(body: &[u8]) -> Result<u32, End> {
     body.try_into().map(u32::from_be_bytes).map_err(|_| End::new(BAD_LENGTH))
@@ -613,6 +612,11 @@ fn reset(code: u32) -> Failure {
         return Failure::Unsent("the server has refused the stream".to_owned());
     }
     Failure::Lost(format!("stream terminated by RST_STREAM with error code {code}"))
+}
+
+/// An etcd member with TLS ends all calls in this way when it stops, so the response is lost.
+fn no_trailers() -> Failure {
+    Failure::Lost("server closed the stream without sending trailers".to_owned())
 }
 
 /// The end of a connection to something else than an HTTP/2 server.
