@@ -65,8 +65,9 @@ def run(directory: Path, built: list[Path], name: str) -> set[int] | None:
         try:
             SCENARIOS[name](lab)
             used = {number for number, (_, block) in enumerate(BLOCKS) if block.is_used}
-        except Exception:
-            print(traceback.format_exc())
+        except Exception as error:
+            # The cause comes first, since long logs are often truncated.
+            print(f"{name} failed: {error}\n{traceback.format_exc()}")
             for host in lab.hosts.values():
                 print(f"== log of {host.name}\n{host.run('journalctl -u etcd -u kubelet -o cat -n 30').stdout}")
         finally:
