@@ -241,7 +241,8 @@ impl<'a> Monitor<'a> {
             is_awaited && self.balancer.upgrade().is_some_and(|it| !it.has_healthy_endpoint())
         };
         let source = &self.slot.source;
-        let connected = replacement::find(source, self.connection, is_needed).await;
+        let is_sole = !self.others().iter().any(|other| matches!(other.link(), Link::Ready(..)));
+        let connected = replacement::find(source, self.connection, is_sole, is_needed).await;
         tracing::info!(endpoint = source.name, "another connection has reached a healthy member");
         self.slot.replace(&self.balancer.upgrade()?, connected);
         Some(())

@@ -3,6 +3,10 @@
 //! Behind a load balancer or a Service, each dial may reach another member. So the search dials at
 //! growing intervals and probes all candidates at once: a member that hangs delays no other one,
 //! and a member that waits for an election passes as soon as there is a leader.
+//!
+//! Several connections usually reach several members. If all of them are unhealthy, the cluster is
+//! electing a leader or is overloaded, and a burst of TLS handshakes from every client would
+//! prolong that. So only a client's sole connection is replaced with a burst of dials.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,17 +17,19 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::probe::{Probe, identify};
 use super::slot::Health;
-use super::source::Connected;
-use super::source::Source;
+use super::source::{Connected, Source};
 use crate::backoff::jittered;
 use crate::http2::Connection;
 
-/// The pauses after the first dials. Eight dials fit into a call's deadline of 5 s, and at most one
-/// in 6,000 searches then reaches only the same one of three members.
-const PAUSES_MS: [u64; 10] = [200, 200, 200, 300, 400, 600, 900, 1500, 2500, 4000];
+/// The pauses within a burst. Eight dials fit into a call's deadline of 5 s, and at most one in
+/// 6,000 searches then reaches only the same one of three members.
+const BURST_PAUSES_MS: [u64; 9] = [200, 200, 200, 300, 400, 600, 900, 1500, 2500];
+/// The pause after any other dial.
+const DIAL_PAUSE: Duration = Duration::from_secs(4);
 /// How long a connected candidate may take to pass a probe: the longest time for two elections.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(4);
-const PROBE_PAUSE: Duration = Duration::from_millis(200);
+/// The interval of a candidate's probes, and of the checks whether a dial is needed.
+const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 /// The members that the unhealthy connection and the candidates are known to reach.
 type Members = Arc<Mutex<HashSet<u64>>>;
@@ -32,8 +38,10 @@ type Members = Arc<Mutex<HashSet<u64>>>;
 pub(super) async fn find(
     source: &Arc<Source>,
     unhealthy: &Arc<Connection>,
+    is_sole_connection: bool,
     mut is_needed: impl FnMut() -> bool,
 ) -> Connected {
+    let mut burst = BURST_PAUSES_MS.into_iter().filter(|_| is_sole_connection);
     let (members, mut candidates) = (Members::default(), JoinSet::new());
     // Asked only now: a connection that does not answer may be at fault, rather than its member.
     let identifying = async {
@@ -42,7 +50,7 @@ pub(super) async fn find(
         std::future::pending().await
     };
     let search = async {
-        let (mut dials, mut next) = (0, Instant::now());
+        let mut next = Instant::now();
         loop {
             tokio::select! {
                 Some(ended) = candidates.join_next() => {
@@ -51,13 +59,12 @@ pub(super) async fn find(
                     }
                 }
                 () = sleep_until(next) => {
-                    let mut pause = PAUSES_MS[0];
+                    let mut pause = POLL_PAUSE;
                     if is_needed() {
                         candidates.spawn(candidate(source.clone(), members.clone()));
-                        pause = PAUSES_MS[dials.min(PAUSES_MS.len() - 1)];
-                        dials += 1;
+                        pause = burst.next().map_or(DIAL_PAUSE, Duration::from_millis);
                     }
-                    next = Instant::now() + jittered(Duration::from_millis(pause));
+                    next = Instant::now() + jittered(pause);
                 }
             }
         }
@@ -80,7 +87,7 @@ async fn candidate(source: Arc<Source>, members: Members) -> Option<Connected> {
     let passes = async {
         let mut probe = Probe::new(connection);
         while probe.send().await != Health::Healthy {
-            sleep(PROBE_PAUSE).await;
+            sleep(POLL_PAUSE).await;
         }
     };
     let is_duplicate = async {

@@ -388,6 +388,44 @@ async fn a_member_without_a_quorum_is_redialed_rarely_and_only_for_calls() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_that_are_all_unhealthy_get_no_burst_of_dials() {
+    for fault in [Behavior::Delay(100 * SECOND), Behavior::Refuse(RpcError::NoLeader)] {
+        let (members, client) = Members::start(3);
+        reads(&client, 6).await;
+        (0..3).for_each(|n| members.at(n).behavior = fault.clone());
+        let started = Instant::now();
+        while started.elapsed() < 10 * SECOND {
+            client.range(Get::key("k")).await.unwrap_err();
+        }
+        let dials = [0, 1, 2].map(|n| members.at(n).dials);
+        assert!(dials.iter().all(|dials| *dials <= 4), "{dials:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn behind_two_addresses_reads_leave_a_member_that_both_have_reached() {
+    let dials = AtomicUsize::new(0);
+    let member_at = move |_: &str| usize::from(dials.fetch_add(1, Ordering::Relaxed) >= 2);
+    let (members, client) = Members::with_endpoints(2, 2, member_at);
+    reads(&client, 6).await;
+    members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    assert!(reads(&client, 6).await < 4 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_second_address_does_not_slow_the_search_behind_the_first() {
+    let dials = AtomicUsize::new(0);
+    let (members, client) = Members::with_endpoints(3, 2, move |name| match name {
+        "member:0" => usize::from(dials.fetch_add(1, Ordering::Relaxed) >= 4),
+        _ => 2,
+    });
+    members.at(2).behavior = Behavior::Close;
+    reads(&client, 6).await;
+    members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    assert!(reads(&client, 6).await < 4 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refusal_after_a_lost_attempt_is_no_proof_that_nothing_has_happened() {
     let after_timeout = async |refusal| {
         let (members, client) = Members::start(2);
