@@ -2,9 +2,6 @@
 # Keeps compiled third-party crates in the cache. No output of this workspace's crates is kept, and
 # Cargo still checks the fingerprint of everything that is restored.
 
-# The second one is that of packaging/check-api.sh.
-BUILD_DIRS=(debug api/build/debug)
-
 dependencies_key() {
   echo "crates-$(compiler)-$({ grep '^checksum' Cargo.lock && cat Cargo.toml .cargo/config.toml; } | digest)"
 }
@@ -29,9 +26,6 @@ save_dependencies() {
 # Cargo keeps all files of a package in one directory.
 copy_dependencies() (
   cd target || exit
-  for dir in "${BUILD_DIRS[@]}"; do
-    [ -d "$dir" ] || continue
-    find "$dir/build" -mindepth 1 -maxdepth 1 ! -name retcd ! -name 'retcd-*' ! -name protobuf-build \
-      -exec cp -a --parents -t "$1" {} + || exit
-  done
+  find debug/build -mindepth 1 -maxdepth 1 ! -name retcd ! -name 'retcd-*' ! -name protobuf-build \
+    -exec cp -a --parents -t "$1" {} +
 )

@@ -1,5 +1,5 @@
 # Three members: `docker compose -f packaging/compose.yaml up`, then `etcdctl --endpoints localhost:2379,localhost:22379,localhost:32379`.
-# The image is that of release.sh: `docker load -i target/packages/retcd-0.2.4-linux-amd64-image.tar`.
+# The image is that of release.sh: `docker load -i target/packages/retcd-0.3.0-linux-amd64-image.tar`.
 x-member: &member
   image: retcd:latest
   restart: unless-stopped

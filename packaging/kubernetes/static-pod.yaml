@@ -18,7 +18,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: etcd
-      image: retcd:3.7.4-retcd.0.2.4
+      image: retcd:3.7.4-retcd.0.3.0
       imagePullPolicy: IfNotPresent
       command:
         - etcd

@@ -37,39 +37,6 @@ const INTERNAL: [&str; 7] = [
     "LimitsSetRequest",
 ];
 
-/// Messages of our own that may get more fields. For those of earlier releases that would break programs.
-const EXTENSIBLE: [&str; 29] = [
-    "Condition",
-    "ConditionCode",
-    "ConditionSeverity",
-    "ConditionsRequest",
-    "ConditionsResponse",
-    "HealthRequest",
-    "HealthResponse",
-    "HostSettings",
-    "MemberConditions",
-    "MemberReport",
-    "OverviewRequest",
-    "OverviewResponse",
-    "MemberOverview",
-    "Curve",
-    "DistributionCurve",
-    "Distribution",
-    "BackupState",
-    "EncryptionState",
-    "ClientLoad",
-    "LoadShare",
-    "SlowRequest",
-    "ComparedMember",
-    "MigrationRequest",
-    "MigrationResponse",
-    "RollbackState",
-    "ShadowReport",
-    "RedundancyRequest",
-    "RedundancyResponse",
-    "VoterState",
-];
-
 /// Parses without `protoc`; prost and tonic generate.
 fn generate(to: &Path) {
     let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
@@ -85,9 +52,6 @@ fn generate(to: &Path) {
     config.type_attribute(".", serialized);
     for internal in INTERNAL {
         config.type_attribute(format!(".etcdserverpb.{internal}"), "#[doc(hidden)]");
-    }
-    for extensible in EXTENSIBLE {
-        config.type_attribute(format!(".retcdpb.{extensible}"), "#[non_exhaustive]");
     }
     tonic_prost_build::configure()
         .build_server(false)

@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::future::poll_fn;
 use std::ops::Bound;
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
@@ -66,8 +65,8 @@ pub struct CachedMirror {
 
 #[derive(Debug)]
 struct Shared {
-    /// Only used to restart the task. The wrapper keeps the public type unwind safe.
-    client: AssertUnwindSafe<Client>,
+    /// Only used to restart the task.
+    client: Client,
     prefix: Bytes,
     /// Never locked across a call.
     state: Mutex<State>,
@@ -255,14 +254,7 @@ impl Shared {
         let state = Mutex::new(State { kvs, header, ..State::default() });
         let (revision, (questions, task)) =
             (watch::Sender::new(header.revision), Default::default());
-        Arc::new(Shared {
-            client: AssertUnwindSafe(client.clone()),
-            prefix,
-            state,
-            revision,
-            questions,
-            task,
-        })
+        Arc::new(Shared { client: client.clone(), prefix, state, revision, questions, task })
     }
 
     /// As [`Self::lock`]. Starts the task first, if it does not run and this thread has a runtime.

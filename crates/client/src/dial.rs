@@ -49,10 +49,6 @@ pub(crate) struct OwnDial(pub(crate) Arc<DialFn>);
 type DialFn = dyn Fn(&str) -> Option<Dialing> + Send + Sync;
 type Dialing = Pin<Box<dyn Future<Output = std::io::Result<Io>> + Send>>;
 
-// `Builder` has these traits in every release. A builder only stores the function, so a panic cannot leave it inconsistent.
-impl std::panic::UnwindSafe for OwnDial {}
-impl std::panic::RefUnwindSafe for OwnDial {}
-
 impl std::fmt::Debug for OwnDial {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("OwnDial")

@@ -5,7 +5,6 @@
 //! the watch ends.
 
 use std::future::poll_fn;
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,8 +37,8 @@ use crate::{Client, Error, namespace};
 #[derive(Debug)]
 pub struct Subscription {
     pub(crate) slot: Arc<Slot>,
-    /// Only used to resume the watch. The wrapper keeps the public type unwind safe.
-    client: AssertUnwindSafe<Client>,
+    /// Only used to resume the watch.
+    client: Client,
     has_ended: bool,
 }
 
@@ -87,7 +86,7 @@ impl Client {
         namespace::add_to_range(&self.namespace, &mut request.key, &mut request.range_end);
         let slot = Arc::<Slot>::default();
         slot.start(self, Start { request, seen: Seen::of(header) });
-        Subscription { slot, client: AssertUnwindSafe(self.clone()), has_ended: false }
+        Subscription { slot, client: self.clone(), has_ended: false }
     }
 }
 

@@ -13,11 +13,13 @@ const SLOW_REQUESTS_MAX: usize = 50;
 pub fn merge_clients<'a>(loads: impl Iterator<Item = &'a ClientLoad> + Clone) -> ClientLoad {
     let merge =
         |list: fn(&ClientLoad) -> &Vec<LoadShare>| busiest(loads.clone().flat_map(list).cloned());
-    let mut merged = ClientLoad::default();
-    merged.users = merge(|load| &load.users);
-    merged.addresses = merge(|load| &load.addresses);
-    merged.prefixes = merge(|load| &load.prefixes);
-    merged.slow_requests = loads.flat_map(|load| &load.slow_requests).cloned().collect();
+    let mut merged = ClientLoad {
+        users: merge(|load| &load.users),
+        addresses: merge(|load| &load.addresses),
+        prefixes: merge(|load| &load.prefixes),
+        slow_requests: loads.flat_map(|load| &load.slow_requests).cloned().collect(),
+        ..Default::default()
+    };
     merged.slow_requests.sort_by_key(|request| std::cmp::Reverse(request.time_ms));
     merged.slow_requests.truncate(SLOW_REQUESTS_MAX);
     merged
@@ -56,10 +58,11 @@ mod tests {
 
     #[test]
     fn a_client_with_few_large_requests_is_among_the_busiest() {
-        let share = |name: String, reads: f64, bytes: f64| {
-            let mut share = LoadShare::default();
-            (share.name, share.reads, share.bytes) = (name.into(), reads, bytes);
-            share
+        let share = |name: String, reads: f64, bytes: f64| LoadShare {
+            name: name.into(),
+            reads,
+            bytes,
+            ..Default::default()
         };
         let many =
             (0..100).map(|number| share(format!("client {number}"), f64::from(number), 10.0));

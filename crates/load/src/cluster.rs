@@ -15,15 +15,17 @@ const MEASURED_PART_MIN: f64 = 0.8;
 /// The response to `request`, without its header. The members must have been asked with the same request and `distributions`: a
 /// percentile of the cluster is that of all its requests, which the members' percentiles do not give.
 pub fn combine(request: &OverviewRequest, mut members: Vec<MemberOverview>) -> OverviewResponse {
-    let mut response = OverviewResponse::default();
-    response.times = Timeline::of(request).times();
+    let mut response =
+        OverviewResponse { times: Timeline::of(request).times(), ..Default::default() };
     for (name, measure) in Measure::named(&request.curves) {
         // `None` stands for the latest value.
         let value = |point: Option<usize>| rounded(total(&members, &name, measure, point));
-        let mut curve = Curve::default();
-        curve.values = (0..response.times.len()).map(Some).map(value).collect();
-        curve.latest = value(None);
-        curve.name = name;
+        let mut curve = Curve {
+            values: (0..response.times.len()).map(Some).map(value).collect(),
+            latest: value(None),
+            name,
+            ..Default::default()
+        };
         response.curves.push(curve);
     }
     if request.clients {

@@ -98,9 +98,12 @@ impl LoadHistory {
             let value = |sample: &Option<Sample>| {
                 sample.as_ref().map_or(f64::NAN, |sample| rounded(sample.value(measure)))
             };
-            let mut curve = Curve::default();
-            (curve.name, curve.values, curve.latest) =
-                (name, steps.iter().map(value).collect(), value(&latest));
+            let mut curve = Curve {
+                name,
+                values: steps.iter().map(value).collect(),
+                latest: value(&latest),
+                ..Default::default()
+            };
             overview.curves.push(curve);
 
             if let Measure::Percentile(latency, _) = measure
@@ -113,10 +116,12 @@ impl LoadHistory {
                         |it: &Sample| it.growth.latencies[latency as usize].to_rates(it.seconds);
                     sample.as_ref().map_or_default(rates)
                 };
-                let mut curve = DistributionCurve::default();
-                curve.name = latency.name().into();
-                (curve.values, curve.latest) =
-                    (steps.iter().map(rates).collect(), Some(rates(&latest)));
+                let mut curve = DistributionCurve {
+                    name: latency.name().into(),
+                    values: steps.iter().map(rates).collect(),
+                    latest: Some(rates(&latest)),
+                    ..Default::default()
+                };
                 overview.distributions.push(curve);
             }
         }
@@ -190,10 +195,13 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn request(range_seconds: i64, points: i64) -> OverviewRequest {
-        let mut request = OverviewRequest::default();
-        (request.range_seconds, request.points) = (range_seconds, points);
-        (request.time_ms, request.distributions) = (864_000_000, true);
-        request
+        OverviewRequest {
+            range_seconds,
+            points,
+            time_ms: 864_000_000,
+            distributions: true,
+            ..Default::default()
+        }
     }
 
     fn writes(history: &LoadHistory, request: &OverviewRequest, now: f64) -> String {

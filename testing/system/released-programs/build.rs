@@ -9,6 +9,9 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
+#[path = "../tests/system/last_release/intended.rs"]
+mod intended;
+
 const RELEASE: &str = "../../packaging/last-release";
 const EXAMPLES: &str = "crates/api/examples crates/client/examples crates/embed/examples";
 const PAGES: &str =
@@ -60,7 +63,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(fs::write(format!("{out}/tests.rs"), tests)?)
 }
 
-/// The examples, and the documents' Rust code that is not a copy of an example.
+/// The examples, and the documents' Rust code that is not a copy of an example, without the
+/// intended breaks.
 fn programs(commit: &str) -> Result<Vec<Program>, Box<dyn Error>> {
     let files = |paths: &str| {
         let list = ["ls-tree", "-r", "--name-only", "--full-tree", commit];
@@ -89,6 +93,10 @@ fn programs(commit: &str) -> Result<Vec<Program>, Box<dyn Error>> {
                 }
             }
         }
+    }
+    for name in intended::PROGRAMS {
+        let at = programs.iter().position(|program| program.name == *name);
+        programs.remove(at.ok_or(format!("remove {name:?} from intended.rs"))?);
     }
     Ok(programs)
 }

@@ -628,7 +628,6 @@ impl ::prost::Name for KindsResponse {
 }
 /// The request of Redundancy.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedundancyRequest {}
 impl ::prost::Name for RedundancyRequest {
@@ -643,7 +642,6 @@ impl ::prost::Name for RedundancyRequest {
 }
 /// The voters as the leader sees them.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RedundancyResponse {
     /// The cluster ID, member ID and revision of the responding member.
@@ -668,7 +666,6 @@ impl ::prost::Name for RedundancyResponse {
 }
 /// The state of a voter.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoterState {
     /// The ID of the member.
@@ -1129,7 +1126,6 @@ impl ::prost::Name for DecodeResponse {
 }
 /// The request of Migration.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MigrationRequest {}
 impl ::prost::Name for MigrationRequest {
@@ -1144,7 +1140,6 @@ impl ::prost::Name for MigrationRequest {
 }
 /// The state of a migration from etcd. It has either a rollback state or a shadow report.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MigrationResponse {
     /// The cluster ID, member ID and revision of the responding member.
@@ -1169,7 +1164,6 @@ impl ::prost::Name for MigrationResponse {
 }
 /// Whether a single member can return to etcd while the others keep serving.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackState {
     /// Whether the etcd that it came from would start on an export and accept writes. For a member
@@ -1198,7 +1192,6 @@ impl ::prost::Name for RollbackState {
 }
 /// What a shadow member has found by comparing its keys with the voters'.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ShadowReport {
     /// The number of revisions that matched a voter's since the shadow started.
@@ -1232,7 +1225,6 @@ impl ::prost::Name for ShadowReport {
 }
 /// A member in a shadow report. The figures come from its metrics, and are 0 while they are unknown.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ComparedMember {
     /// The ID of the member.
@@ -1276,7 +1268,6 @@ impl ::prost::Name for ComparedMember {
 }
 /// The request of Overview.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverviewRequest {
     /// The time range of the curves, at most 366 days. With 0, they have only their latest values.
@@ -1319,7 +1310,6 @@ impl ::prost::Name for OverviewRequest {
 }
 /// The state and the load of the cluster.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OverviewResponse {
     /// The cluster ID, member ID and revision of the responding member.
@@ -1351,7 +1341,6 @@ impl ::prost::Name for OverviewResponse {
 }
 /// The state and the load of one member.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberOverview {
     /// Its name, addresses and status.
@@ -1395,7 +1384,6 @@ impl ::prost::Name for MemberOverview {
 }
 /// One metric over time. NaN means unknown.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Curve {
     /// The name of the metric. Counters are given per second.
@@ -1420,7 +1408,6 @@ impl ::prost::Name for Curve {
 }
 /// The durations of one kind of request over time.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DistributionCurve {
     /// "write" or "read".
@@ -1445,7 +1432,6 @@ impl ::prost::Name for DistributionCurve {
 }
 /// The buckets of a histogram that are not empty, as three lists of equal length.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Distribution {
     /// The lower bound of each bucket.
@@ -1470,7 +1456,6 @@ impl ::prost::Name for Distribution {
 }
 /// The continuous backup, as one member sees it.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupState {
     /// Whether this member writes it.
@@ -1498,7 +1483,6 @@ impl ::prost::Name for BackupState {
 }
 /// The encryption at rest of one member.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EncryptionState {
     /// The ID of the current key; empty if new data is not encrypted.
@@ -1521,7 +1505,6 @@ impl ::prost::Name for EncryptionState {
 /// The unary calls of the last minute, by client and prefix. Under heavy load, the rates are
 /// estimated from a sample.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClientLoad {
     /// By user, or else by the common name of the client certificate. The most requests come first.
@@ -1549,7 +1532,6 @@ impl ::prost::Name for ClientLoad {
 }
 /// The load of one user, address or prefix.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LoadShare {
     /// The name, truncated to 256 bytes.
@@ -1577,7 +1559,6 @@ impl ::prost::Name for LoadShare {
 }
 /// A slow call. Names and keys are truncated to 256 bytes.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SlowRequest {
     /// Its start as Unix time in milliseconds, by its member's clock.
@@ -1623,7 +1604,6 @@ impl ::prost::Name for SlowRequest {
 }
 /// The request of Conditions.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConditionsRequest {
     /// How long the member waits for the others. With 0 it reports only its own conditions.
@@ -1642,7 +1622,6 @@ impl ::prost::Name for ConditionsRequest {
 }
 /// The conditions of members.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConditionsResponse {
     /// The cluster ID, member ID and revision of the responding member.
@@ -1673,7 +1652,6 @@ impl ::prost::Name for ConditionsResponse {
 }
 /// A MemberState, with the same encoding, and the member's own report.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberConditions {
     /// Its name and addresses.
@@ -1704,7 +1682,6 @@ impl ::prost::Name for MemberConditions {
 }
 /// What a member knows about its own health.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberReport {
     /// Empty if nothing is wrong.
@@ -1735,7 +1712,6 @@ impl ::prost::Name for MemberReport {
 }
 /// A state of a member that an operator should know about.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Condition {
     /// The kind of the condition.
@@ -1763,7 +1739,6 @@ impl ::prost::Name for Condition {
 }
 /// The settings that a repair of a member depends on. Paths are absolute.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HostSettings {
     /// --data-dir
@@ -1791,7 +1766,6 @@ impl ::prost::Name for HostSettings {
 }
 /// The request of Health.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HealthRequest {}
 impl ::prost::Name for HealthRequest {
@@ -1806,7 +1780,6 @@ impl ::prost::Name for HealthRequest {
 }
 /// The verdict on the cluster, from the facts that one member can collect.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HealthResponse {
     /// The cluster ID, member ID and revision of the responding member.
@@ -1828,7 +1801,6 @@ impl ::prost::Name for HealthResponse {
 }
 /// What a condition means for its member.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ConditionSeverity {
@@ -1863,7 +1835,6 @@ impl ConditionSeverity {
 }
 /// The kinds of conditions.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ConditionCode {

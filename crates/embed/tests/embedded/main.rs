@@ -4,7 +4,6 @@
 mod clusters;
 mod cookbook;
 mod members;
-mod released;
 mod settings;
 mod spawn;
 

@@ -283,8 +283,10 @@ impl Cluster {
             None if member.name.is_empty() => "it has not started yet".to_owned(),
             None => "it has no client URL that etcdctl can use".to_owned(),
         };
-        let mut overview = MemberOverview::default();
-        overview.state = Some(MemberState { error, ..MemberState::default() });
+        let mut overview = MemberOverview {
+            state: Some(MemberState { error, ..MemberState::default() }),
+            ..Default::default()
+        };
         if let Some((link, _)) = own {
             link.report_past(request, &mut overview);
         }

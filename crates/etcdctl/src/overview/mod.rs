@@ -14,8 +14,10 @@ pub(crate) use self::scraped::Scraped;
 
 /// A request for the latest values of these curves at one member.
 pub(crate) fn request(curves: &[&str]) -> OverviewRequest {
-    let mut request = OverviewRequest::default();
-    request.curves = curves.iter().map(|name| (*name).to_owned()).collect();
+    let mut request = OverviewRequest {
+        curves: curves.iter().map(|name| (*name).to_owned()).collect(),
+        ..Default::default()
+    };
     for_one_member(request)
 }
 

@@ -237,9 +237,13 @@ async fn view(
     let (mut view, kinds) = (ConditionsResponse::default(), kinds.unwrap_or_default());
     (view.observers, view.arbiters) = (kinds.observers, kinds.arbiters);
     for old in members.unwrap_or_default().members {
-        let mut state = MemberConditions::default();
-        (state.member, state.status) = (old.member, old.status);
-        (state.error, state.round_trips) = (old.error, old.round_trips);
+        let mut state = MemberConditions {
+            member: old.member,
+            status: old.status,
+            error: old.error,
+            round_trips: old.round_trips,
+            ..Default::default()
+        };
         view.members.push(state);
     }
     Ok((view, redundancy.unwrap_or_default().voters))

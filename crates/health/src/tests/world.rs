@@ -162,18 +162,22 @@ impl World {
     }
 
     fn state(&self, viewer: &Host, host: &Host) -> MemberConditions {
-        let mut state = MemberConditions::default();
-        state.member = Some(host.listed());
+        let mut state = MemberConditions { member: Some(host.listed()), ..Default::default() };
         if !self.are_linked(viewer, host) {
             state.error = "connection refused".into();
         } else if host.is_retcd {
-            let mut report = MemberReport::default();
-            report.conditions = self.conditions(host);
-            report.connected_peers = self.peers(host).collect();
+            let mut report = MemberReport {
+                conditions: self.conditions(host),
+                connected_peers: self.peers(host).collect(),
+                ..Default::default()
+            };
             for voter in self.voters().filter(|_| self.status(host).leader == host.id) {
-                let mut it = VoterState::default();
-                (it.member, it.answers, it.is_caught_up) =
-                    (voter.id, voter.is_connected(), voter.is_caught_up());
+                let mut it = VoterState {
+                    member: voter.id,
+                    answers: voter.is_connected(),
+                    is_caught_up: voter.is_caught_up(),
+                    ..Default::default()
+                };
                 report.voters.push(it);
             }
             (state.status, state.report) = (Some(self.status(host)), Some(report));

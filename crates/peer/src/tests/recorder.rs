@@ -290,14 +290,13 @@ impl PeerRequests for Recorder {
 
     fn state(&self) -> BoxFuture<MemberConditions> {
         let error = "recorded".to_owned();
-        let mut state = MemberConditions::default();
-        state.error = error;
+        let mut state = MemberConditions { error, ..Default::default() };
         Box::pin(async move { state })
     }
 
     fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>> {
-        let mut overview = MemberOverview::default();
-        overview.release = request.curves.concat();
+        let mut overview =
+            MemberOverview { release: request.curves.concat(), ..Default::default() };
         Box::pin(async move { Ok(overview) })
     }
 

@@ -32,12 +32,13 @@ impl BackupStatus {
     }
 
     pub(crate) fn state(&self) -> BackupState {
-        let mut state = BackupState::default();
-        state.is_writing = self.status.is_writing.load(Ordering::Relaxed);
-        state.lag_seconds = self.tail.lag().as_secs_f64();
-        state.copy_time_ms = self.status.copied_ms.load(Ordering::Relaxed);
-        state.problem = self.problem().unwrap_or_default();
-        state
+        BackupState {
+            is_writing: self.status.is_writing.load(Ordering::Relaxed),
+            lag_seconds: self.tail.lag().as_secs_f64(),
+            copy_time_ms: self.status.copied_ms.load(Ordering::Relaxed),
+            problem: self.problem().unwrap_or_default(),
+            ..Default::default()
+        }
     }
 
     /// The backup's problem, if any, for the errors in the member's status.

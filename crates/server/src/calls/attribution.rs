@@ -64,11 +64,13 @@ impl AttributedCall<'_> {
         let (key, range_end) =
             Subject::of(self.rpc, self.request, None).ranges().next().unwrap_or_default();
         let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(took);
-        let mut request = SlowRequest::default();
-        request.time_ms = i64::try_from(start.as_millis()).unwrap_or(i64::MAX);
-        request.seconds = took.as_secs_f64();
-        request.member = self.calls.local.member_id();
-        request.method = self.rpc.method().into();
+        let mut request = SlowRequest {
+            time_ms: i64::try_from(start.as_millis()).unwrap_or(i64::MAX),
+            seconds: took.as_secs_f64(),
+            member: self.calls.local.member_id(),
+            method: self.rpc.method().into(),
+            ..Default::default()
+        };
         [request.key, request.range_end] =
             [key, range_end].map(|part| self.request.slice_ref(part));
         request.user = self.user().into();

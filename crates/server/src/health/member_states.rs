@@ -25,12 +25,14 @@ pub(crate) async fn own(health: &Health) -> MemberConditions {
     for (member, took) in network.round_trips() {
         state.round_trips.push(RoundTrip { member, seconds: took.as_secs_f64() });
     }
-    let mut report = MemberReport::default();
-    report.conditions = conditions::current(health);
-    report.connected_peers = network.streaming_peers();
-    report.voters = node.leader_requests.own_redundancy().as_ref().map_or_else(Vec::new, voters);
-    report.is_shadow = node.local.is_shadow();
-    report.has_open_peer_port = admission::has_open_peer_port(&health.calls);
+    let mut report = MemberReport {
+        conditions: conditions::current(health),
+        connected_peers: network.streaming_peers(),
+        voters: node.leader_requests.own_redundancy().as_ref().map_or_else(Vec::new, voters),
+        is_shadow: node.local.is_shadow(),
+        has_open_peer_port: admission::has_open_peer_port(&health.calls),
+        ..Default::default()
+    };
     state.report = Some(report);
     state
 }
@@ -63,9 +65,7 @@ pub(super) async fn fetch(
 }
 
 fn failed(error: String) -> MemberConditions {
-    let mut state = MemberConditions::default();
-    state.error = error;
-    state
+    MemberConditions { error, ..Default::default() }
 }
 
 pub(crate) fn without_report(state: MemberConditions) -> MemberState {
@@ -74,14 +74,13 @@ pub(crate) fn without_report(state: MemberConditions) -> MemberState {
 }
 
 pub(crate) fn voters(redundancy: &Redundancy) -> Vec<VoterState> {
-    let states = redundancy.voters.iter().map(|voter| {
-        let mut state = VoterState::default();
-        state.member = voter.id;
-        state.answers = voter.progress != Progress::Missing;
-        state.is_caught_up = voter.progress == Progress::CaughtUp;
-        state.is_damaged = voter.is_damaged;
-        state.is_needed = redundancy.needs(voter);
-        state
+    let states = redundancy.voters.iter().map(|voter| VoterState {
+        member: voter.id,
+        answers: voter.progress != Progress::Missing,
+        is_caught_up: voter.progress == Progress::CaughtUp,
+        is_damaged: voter.is_damaged,
+        is_needed: redundancy.needs(voter),
+        ..Default::default()
     });
     states.collect()
 }

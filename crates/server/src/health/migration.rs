@@ -86,9 +86,11 @@ fn check_rollback(health: &Health, oldest: Minor) -> Result<(Version, Option<Obs
 fn rollback(health: &Health) -> Option<RollbackState> {
     let oldest = Minor::oldest_allowed(&health.reader)?;
     let (version, result) = (oldest.short_text(), check_rollback(health, oldest));
-    let mut state = RollbackState::default();
-    state.is_open = matches!(result, Ok((_, None)));
-    state.is_held = health.config.holds_cluster_version;
+    let mut state = RollbackState {
+        is_open: matches!(result, Ok((_, None))),
+        is_held: health.config.holds_cluster_version,
+        ..Default::default()
+    };
     let verdict = match result {
         Ok((_, None)) => format!(
             "Rollback of single members is open to etcd {version}, and closed to older releases."

@@ -59,11 +59,13 @@ pub(crate) async fn own(
     request: OverviewRequest,
 ) -> Result<MemberOverview, RpcError> {
     let state = member_states::without_report(member_states::own(health).await);
-    let mut overview = MemberOverview::default();
-    overview.state = Some(state);
-    overview.release = format!("retcd {RETCD_VERSION}");
-    overview.backup = health.backup.as_ref().map(BackupStatus::state);
-    overview.encryption = Some(health.encryption.state());
+    let mut overview = MemberOverview {
+        state: Some(state),
+        release: format!("retcd {RETCD_VERSION}"),
+        backup: health.backup.as_ref().map(BackupStatus::state),
+        encryption: Some(health.encryption.state()),
+        ..Default::default()
+    };
     let (load, reader, metrics) =
         (health.calls.load.clone(), health.reader.clone(), health.node.local.metrics().clone());
     off_thread(health, move || {

@@ -60,8 +60,10 @@ pub(crate) async fn health(health: &Health, metadata: &Metadata) -> Result<Answe
 
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
     let facts = retcd_health::merge(Request { now, ..Request::default() }, &[response], None);
-    let mut verdict = pb::HealthResponse::default();
-    verdict.report_json = retcd_health::examine(&facts).to_json(&facts).to_string();
+    let mut verdict = pb::HealthResponse {
+        report_json: retcd_health::examine(&facts).to_json(&facts).to_string(),
+        ..Default::default()
+    };
     Ok(Answer::message(HeaderKind::Full { revision: health.reader.revision() }, &verdict))
 }
 
@@ -83,10 +85,11 @@ fn host_settings(health: &Health) -> pb::HostSettings {
     // An empty path stays empty.
     let absolute =
         |path: &Path| std::path::absolute(path).unwrap_or_default().display().to_string();
-    let mut host = pb::HostSettings::default();
-    host.data_dir = absolute(&config.data_dir);
-    host.wal_dir = config.wal_dir.as_deref().map_or_default(absolute);
-    host.encryption_key_file = absolute(config.encryption.key_file.as_ref());
-    host.joins = !config.joining.urls.is_empty();
-    host
+    pb::HostSettings {
+        data_dir: absolute(&config.data_dir),
+        wal_dir: config.wal_dir.as_deref().map_or_default(absolute),
+        encryption_key_file: absolute(config.encryption.key_file.as_ref()),
+        joins: !config.joining.urls.is_empty(),
+        ..Default::default()
+    }
 }

@@ -76,8 +76,8 @@ impl Clients {
         {
             let name = shortened(name);
             if shares.len() < NAMES_MAX && !shares.contains_key(name) {
-                let mut share = LoadShare::default();
-                share.name = Bytes::copy_from_slice(name);
+                let mut share =
+                    LoadShare { name: Bytes::copy_from_slice(name), ..Default::default() };
                 shares.insert(share.name.clone(), share);
             }
             if let Some(share) = shares.get_mut(name) {
@@ -120,8 +120,10 @@ impl Clients {
             let closed = state.closed.iter().flat_map(|(_, lists)| &lists[list]);
             closed.chain(state.open[list].values()).cloned().collect::<Vec<_>>()
         });
-        let mut load = ClientLoad::default();
-        load.slow_requests = state.slow_requests.iter().cloned().collect();
+        let mut load = ClientLoad {
+            slow_requests: state.slow_requests.iter().cloned().collect(),
+            ..Default::default()
+        };
         drop(state);
         [load.users, load.addresses, load.prefixes] = lists.map(|shares| {
             retcd_load::busiest(shares.into_iter().map(|mut share| {

@@ -82,12 +82,14 @@ impl Shadow {
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let members = reader.member(own).into_iter().chain(members);
         let state = self.state.lock();
-        let mut report = ShadowReport::default();
-        report.compared_revisions = state.compared_revisions;
-        report.verified_revision = state.verified_revision;
-        report.differences = u32::try_from(state.record.differences.len()).unwrap_or(u32::MAX);
-        report.first_differing_revision = state.first_difference().map_or(0, |it| it.revision);
-        report.members = members.map(|member| state.row(&member)).collect();
+        let mut report = ShadowReport {
+            compared_revisions: state.compared_revisions,
+            verified_revision: state.verified_revision,
+            differences: u32::try_from(state.record.differences.len()).unwrap_or(u32::MAX),
+            first_differing_revision: state.first_difference().map_or(0, |it| it.revision),
+            members: members.map(|member| state.row(&member)).collect(),
+            ..Default::default()
+        };
         report.summary = state.summary(unwatched_voters(&report));
         report
     }
@@ -287,13 +289,15 @@ impl State {
 
     fn row(&self, member: &Member) -> ComparedMember {
         let findings = self.members.get(&member.id).cloned().unwrap_or_default();
-        let mut row = ComparedMember::default();
-        row.result = match (self.record.differences.get(&member.id), findings.skipped) {
-            _ if member.id == self.record.member => "this shadow".to_owned(),
-            (Some(difference), _) => difference.to_string(),
-            (None, Some(reason)) => format!("last comparison skipped: {reason}"),
-            (None, None) if findings.verified_revision == 0 => "not compared yet".to_owned(),
-            (None, None) => format!("matches at revision {}", findings.verified_revision),
+        let mut row = ComparedMember {
+            result: match (self.record.differences.get(&member.id), findings.skipped) {
+                _ if member.id == self.record.member => "this shadow".to_owned(),
+                (Some(difference), _) => difference.to_string(),
+                (None, Some(reason)) => format!("last comparison skipped: {reason}"),
+                (None, None) if findings.verified_revision == 0 => "not compared yet".to_owned(),
+                (None, None) => format!("matches at revision {}", findings.verified_revision),
+            },
+            ..Default::default()
         };
         if !self.record.differences.contains_key(&member.id) {
             row.hash_period_seconds = findings.hash_period.as_secs();

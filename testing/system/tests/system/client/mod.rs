@@ -13,5 +13,4 @@ mod naming;
 mod outages;
 mod pages;
 mod recipes;
-mod released;
 mod retry_rule;

@@ -1,29 +1,11 @@
-//! The intended differences from the last release. An entry is for the correction of a wrong or
-//! unsafe result, which also stands in the changelog, or for a list that may grow. An entry that no
-//! longer applies fails its test, so every release empties the table.
+//! The intended breaks since the last release. Each has its upgrade step under "Action required" in
+//! the changelog. An entry that no longer applies fails its test, so every release empties both
+//! lists.
 
-/// The test that observes a difference.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Area {
-    Auth,
-    Files,
-    Flags,
-    Grpc,
-    Http,
-    Keys,
-    Members,
-    Outage,
-    Protobuf,
-    Tables,
-}
+/// Rows of the reference that are changed or removed, as the test in `tables.rs` prints them.
+#[allow(dead_code, reason = "the build script reads only the programs")]
+pub(super) const ROWS: &[&str] = &[];
 
-pub(super) struct Intended {
-    pub(super) area: Area,
-    /// A regular expression for the command or request.
-    pub(super) subject: &'static str,
-    /// A regular expression for the lines that may differ, with their `-` or `+`.
-    pub(super) lines: &'static str,
-    pub(super) reason: &'static str,
-}
-
-pub(super) const INTENDED: &[Intended] = &[];
+/// Documented programs that no longer compile or run, by their names in `programs.rs`.
+#[allow(dead_code, reason = "only the build script reads it")]
+pub(super) const PROGRAMS: &[&str] = &[];
