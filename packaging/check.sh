@@ -95,9 +95,11 @@ unpack() {
   echo "$1: programs, SBOMs and license texts are in the archive, the Debian package and the images"
 }
 
+client_tls=--set=auth.client.secureTransport=true
+
 # chart_images ARGUMENT...: the images in what the pushed chart renders.
 chart_images() {
-  helm template etcd "oci://$registry/charts/retcd" --version "$version" --plain-http "$@" 2>"$work/helm.log" |
+  helm template etcd "oci://$registry/charts/retcd" --version "$version" --plain-http "$client_tls" "$@" 2>"$work/helm.log" |
     sed -n 's/^ *image: "\(.*\)"$/\1/p' | sort -u || cat "$work/helm.log"
 }
 
@@ -136,7 +138,7 @@ tar xzf "$packages/retcd-$version.tgz" -C "$work"
 python packaging/notices/check.py chart "$work/retcd"
 expect "the chart's SBOM" "pkg:oci/retcd@${digest/:/%3A}" "$(json 'part["purl"] for part in it["components"]' <"$work/retcd/sbom.cdx.json")"
 expect "the image of the chart's file" "retcd@$digest" \
-  "$(helm template "$packages/retcd-$version.tgz" | sed -n 's/^ *image: "\(.*\)"$/\1/p' | sort -u)"
+  "$(helm template "$packages/retcd-$version.tgz" "$client_tls" | sed -n 's/^ *image: "\(.*\)"$/\1/p' | sort -u)"
 echo "the pushed chart names the pushed image, whose index lists ${built[*]}"
 
 for each in "${built[@]}"; do unpack "$each"; done

@@ -55,4 +55,4 @@ for name in "$registry/retcd:$version" "$registry/etcd:$installer_tag"; do
 done
 helm push "${helm_options[@]}" "$work/$chart" "oci://$registry/charts" >&2
 echo "pushed $registry/charts/retcd:$version; install it with:"
-echo "  helm install etcd oci://$registry/charts/retcd --version $version --set fullnameOverride=etcd --wait${helm_options[*]/#/ }"
+echo "  helm install etcd oci://$registry/charts/retcd --version $version --set fullnameOverride=etcd,auth.client.secureTransport=true --wait${helm_options[*]/#/ }"

@@ -1,5 +1,27 @@
 # Three members for applications in a cluster: `kubectl apply -f packaging/kubernetes/cluster.yaml`. Clients use http://etcd-client:2379.
-# Members are on different nodes, and an eviction takes one at a time. docs/secure/tls.md says how to encrypt it.
+# Members are on different nodes, and an eviction takes one at a time.
+#
+# There are no users and no TLS; the Helm chart has both. Only the NetworkPolicy protects the data,
+# so the cluster's network plugin must enforce it. Label the pods of clients `etcd-client: "true"`.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: etcd
+spec:
+  podSelector:
+    matchLabels: {app: etcd}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 2379}, {port: 2380}]
+      from:
+        - podSelector:
+            matchLabels: {app: etcd}
+    # Clients and Prometheus, in this namespace. The kubelet's probes need no rule.
+    - ports: [{port: 2379}, {port: 2381}]
+      from:
+        - podSelector:
+            matchLabels: {etcd-client: "true"}
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -63,7 +85,7 @@ spec:
                 matchLabels: {app: etcd}
       containers:
         - name: etcd
-          image: retcd:0.2.4
+          image: retcd:0.3.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

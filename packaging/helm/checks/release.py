@@ -15,10 +15,21 @@ CHART = Path(__file__).parent.parent / "retcd"
 NAME = "etcd"
 
 
+def last_release_chart(work: Path) -> Path:
+    """Extracts the chart of the last release into `work`."""
+    repository = CHART.parents[2]
+    commit = (repository / "packaging/last-release").read_text().strip()
+    path = CHART.relative_to(repository)
+    archive = subprocess.run(["git", "archive", commit, path], cwd=repository, stdout=subprocess.PIPE, check=True).stdout
+    subprocess.run(["tar", "x"], cwd=work, input=archive, check=True)
+    return work / path
+
+
 class Release:
     def __init__(self, api: ControlPlane, node: Node, namespace: str, work: Path) -> None:
         self.api, self.node, self.namespace, self.work = api, node, namespace, work
         self.values: Object = {"fullnameOverride": NAME, "minReadySeconds": 1}
+        self.chart = CHART
         self._begun = time.monotonic()
         work.mkdir()
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
@@ -52,7 +63,7 @@ class Release:
 
     def _upgrade(self, values: Object) -> list[str]:
         (self.work / "values.json").write_text(json.dumps(values))
-        return ["upgrade", "--install", NAME, str(CHART), f"--values={self.work}/values.json"]
+        return ["upgrade", "--install", NAME, str(self.chart), f"--values={self.work}/values.json"]
 
     def uninstall(self) -> None:
         self.must("uninstall", NAME, "--wait")

@@ -11,12 +11,15 @@ VALUES = Path(__file__).parent / "values"
 REPOSITORY = CHART.parents[2]
 
 
-def helm(*arguments: str, chart: Path = CHART) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["helm", "template", "my", str(chart), "--kube-version=1.34.0", *arguments], capture_output=True, text=True)
+def helm(*arguments: str, chart: Path = CHART, chooses_tls: bool = True) -> subprocess.CompletedProcess[str]:
+    """`chooses_tls` turns on TLS for clients, which has no default. The arguments override that."""
+    choice = [f"--values={VALUES}/defaults.yaml"] if chooses_tls and chart == CHART else []
+    command = ["helm", "template", "my", str(chart), "--kube-version=1.34.0", *choice, *arguments]
+    return subprocess.run(command, capture_output=True, text=True)
 
 
-def render(*arguments: str, chart: Path = CHART) -> list[Object]:
-    result = helm(*arguments, chart=chart)
+def render(*arguments: str, chart: Path = CHART, chooses_tls: bool = True) -> list[Object]:
+    result = helm(*arguments, chart=chart, chooses_tls=chooses_tls)
     assert result.returncode == 0, result.stderr
     return [found for found in yaml.safe_load_all(result.stdout) if found]
 

@@ -1,5 +1,6 @@
-"""The lives of seven releases."""
+"""The lives of eight releases."""
 
+import json
 import secrets
 import shutil
 import subprocess
@@ -8,12 +9,13 @@ import observers
 import steps
 from control_plane import Object, make_certificate
 from image import LAST_RELEASE_TAG
-from release import NAME, Release
+from release import CHART, NAME, Release, last_release_chart
 from waiting import until
 from writer import Writer
 
 # A member checks passwords at a low priority, which takes long on a busy machine.
 PATIENT = ("--dial-timeout=60s", "--command-timeout=60s")
+PLAIN_TEXT = {"secureTransport": False}
 
 
 def secured(release: Release, size: int) -> Writer:
@@ -93,9 +95,11 @@ def life(release: Release) -> None:
 
 
 def upgrade(release: Release) -> None:
-    """From the last release to the programs under test, with a writer, a lease and a watch."""
+    """From the last release's chart and programs to these, with a writer, a lease and a watch."""
+    release.chart = last_release_chart(release.work)
     release.values["image"] = {"tag": LAST_RELEASE_TAG}
     writer = secured(release, 3)
+    release.chart = CHART
     with observers.watch(release, writer), observers.lease(release, writer), writer.running():
         steps.upgrade(release, image={"tag": "next"})
     release.passed(f"upgraded from the last release; the longest time without a write was {writer.longest_gap_seconds:.1f} s")
@@ -131,7 +135,7 @@ def mishaps(release: Release) -> None:
         release.passed("a rollback from 5 to 3 removes members")
 
         release.refuses("cannot change", containerPorts={"peer": 2390})
-        release.refuses("is not the one in the Secret", auth={"rbac": {"rootPassword": "another"}})
+        release.refuses("is not the one in the Secret", auth={"client": PLAIN_TEXT, "rbac": {"rootPassword": "another"}})
         rejected: Object = {"persistence": {"size": "16Gi"}}
         for change in (rejected, {"podLabels": {"a": "no label"}}):
             release.refuses("an upgrade of its own", replicaCount=1, **change)
@@ -145,8 +149,9 @@ def mishaps(release: Release) -> None:
 
 
 def defaults(release: Release) -> None:
-    """Without values; users and TLS come later, and the release is installed again on its volumes."""
-    release.apply()
+    """Few values; users and TLS come later, and the release is installed again on its volumes."""
+    release.refuses("auth.client.secureTransport has no default")
+    release.apply(auth={"client": PLAIN_TEXT})
     release.must("test", NAME)
     password = release.secret(NAME)["etcd-root-password"].decode()
     writer = Writer(release, "http", f"--user=root:{password}")
@@ -155,7 +160,7 @@ def defaults(release: Release) -> None:
         for prefix, secret in (("old/", "first"), ("new/", "second")):
             role = {"name": "app", "permissions": [{"type": "write", "key": prefix, "prefix": True}]}
             rbac: Object = {"roles": [role], "users": [{"name": "bob", "password": secret, "roles": ["app"]}]}
-            release.apply(auth={"rbac": rbac})
+            release.apply(auth={"client": PLAIN_TEXT, "rbac": rbac})
         for login, key, answer in (("second", "new/a", "OK"), ("second", "old/a", "permission denied"), ("first", "new/a", "failed")):
             output = release.pod(0).execute("etcdctl", f"--user=bob:{login}", *PATIENT, "put", key, "1")[1]
             assert answer in output, f"a put of {key} with the {login} password: {output}"
@@ -190,6 +195,76 @@ def defaults(release: Release) -> None:
     release.passed("authentication is switched off as the manual says")
 
 
+def users(release: Release) -> None:
+    """Users leave the values, beginning with those of the last release's chart. Others stay."""
+    odd = '{{ fail 1 }} $(ETCDCTL_PASSWORD), "Zoë"'
+    release.add_secret("passwords", {"password": "secret"})
+
+    def auth(*entries: Object) -> Object:
+        """Values with these users, and with the roles that they have."""
+        names = {role for entry in entries for role in entry["roles"]} - {"root"}
+        roles = [{"name": name, "permissions": [{"type": "readwrite", "key": name}]} for name in sorted(names)]
+        return {"client": PLAIN_TEXT, "rbac": {"roles": roles, "users": list(entries)}}
+
+    def user(name: str, *roles: str) -> Object:
+        return {"name": name, "roles": list(roles), "existingSecret": "passwords"}
+
+    def etcdctl(name: str, *arguments: str) -> str:
+        return release.pod(0).execute("etcdctl", f"--user={name}", "--password=secret", *PATIENT, *arguments)[1]
+
+    def expect(*names: str) -> None:
+        stored = json.loads(release.etcdctl(release.pod(0), "user", "list", "--write-out=json"))["users"]
+        assert set(stored) == {"root", "manual", *names}, f"the users are {stored}"
+
+    alice, bob = user("alice", "app", "extra"), user("bob", "app")
+    release.chart = last_release_chart(release.work)
+    release.apply(replicaCount=1, image={"tag": LAST_RELEASE_TAG}, auth={"rbac": auth(alice, bob, user(odd, "root"))["rbac"]})
+    release.etcdctl(release.pod(0), "user", "add", "manual:secret")
+    release.etcdctl(release.pod(0), "user", "grant-role", "manual", "app")
+    release.chart, release.values["image"] = CHART, {"tag": "next"}
+    release.refuses("auth.client.secureTransport has no default")
+    reused = release.helm("upgrade", NAME, str(CHART), "--reuse-values")
+    assert "use --reset-then-reuse-values" in reused.stderr, reused.stderr
+    release.must("upgrade", NAME, str(CHART), "--reset-then-reuse-values", "--set=auth.client.secureTransport=false", "--dry-run=server")
+    release.passed("a release in plain text is not upgraded without a choice of TLS")
+
+    assert release.attempt("--no-hooks", "--wait", auth=auth(alice, bob)).returncode == 0
+    expect("alice", "bob", odd)
+    release.apply(auth=auth(alice))
+    expect("alice")
+    release.etcdctl(release.pod(0), "user", "add", "bob:secret")
+    release.passed("users of the last release's chart are deleted, also if no hook ran when they left")
+
+    carol = user("carol", "reports")
+    release.apply(auth=auth(alice, carol, user(odd, "root")))
+    expect("alice", "bob", "carol", odd)
+    assert "OK" in etcdctl("carol", "put", "reports", "1") and "OK" in etcdctl("alice", "put", "extra", "1")
+    apply = ("auth", "apply", "/etc/retcd/users/users.json")
+    assert "defines no role" in etcdctl(odd, *apply, "--prune-users-with-role=mistyped")
+    release.etcdctl(release.pod(0), "user", "grant-role", "bob", "root")
+    release.etcdctl(release.pod(0), "user", "grant-role", "bob", "reports")
+    assert "would delete itself" in etcdctl("bob", *apply, "--prune-users-with-role=reports")
+    release.etcdctl(release.pod(0), "user", "grant-role", "root", "managed-by-helm")
+
+    # Kubernetes rejects the label, and with it the hook's Job.
+    release.refuses("post-upgrade", auth=auth(alice), jobs={"podLabels": {"a": "no label"}}, preUpgradeJob={"enabled": False})
+    release.settle()
+    expect("alice", "bob", "carol", odd)
+    release.apply(auth=auth(user("alice", "app")))
+    expect("alice", "bob")
+    assert "authentication failed" in etcdctl("carol", "get", "reports")
+    assert "permission denied" in etcdctl("alice", "put", "extra", "2")
+    assert "OK" in etcdctl("alice", "put", "app", "1") and "OK" in etcdctl("manual", "put", "app", "1")
+    release.passed("users and roles that left during a failed upgrade give no access; root and users made by hand stay")
+
+    release.apply(auth=auth(user("dave", "app")))
+    expect("bob", "dave")
+    release.must("rollback", NAME, "--wait")
+    release.settle()
+    expect("alice", "bob")
+    release.passed("a rollback deletes the users that the upgrade has added")
+
+
 def migration(release: Release) -> None:
     """A single member without TLS or users is lost. Its snapshot becomes a cluster with given certificates and signed tokens."""
     release.apply(replicaCount=1, auth={"rbac": {"create": False}, "peer": {"secureTransport": False}})
@@ -210,7 +285,7 @@ def migration(release: Release) -> None:
     release.add_secret("given", {"cert.pem": certificate.read_text(), "key.pem": key.read_text(), "ca.crt": certificate.read_text()})
     given = {"secureTransport": True, "existingSecret": "given", "enableAuthentication": True}
     source = {"enabled": True, "existingClaim": "snapshots", "snapshotFilename": "old.db"}
-    release.refuses("give root's password", auth={}, startFromSnapshot=source)
+    release.refuses("give root's password", auth={"client": given}, startFromSnapshot=source)
     release.values["auth"] = {"client": given, "peer": given, "rbac": {"rootPassword": "secret"}, "token": {"type": "jwt"}}
     release.refuses("etcd-restore", startFromSnapshot=source | {"snapshotFilename": "missing.db"})
     release.must("uninstall", NAME)
@@ -225,14 +300,14 @@ def migration(release: Release) -> None:
 def maintenance(release: Release) -> None:
     """The procedures of the manual that go beyond `helm upgrade`, and the repair of a cluster that is down."""
     api, namespace = release.api, release.namespace
-    release.apply(replicaCount=5)
+    release.apply(replicaCount=5, auth={"client": PLAIN_TEXT})
     writer = Writer(release, "http", "--user=root:new")
     login = "--user=root:" + release.secret(NAME)["etcd-root-password"].decode()
     release.pod(0).execute("etcdctl", login, *PATIENT, "user", "passwd", "root", "--interactive=false", stdin=b"new\n")
     for name in (NAME, f"{NAME}-peer-tls"):
         api.call("DELETE", namespace, f"secrets/{name}")
     with writer.running():
-        release.apply(auth={"rbac": {"rootPassword": "new"}})
+        release.apply(auth={"client": PLAIN_TEXT, "rbac": {"rootPassword": "new"}})
         release.stop(0)
         release.resume(0)
         release.settle()
@@ -264,6 +339,7 @@ def maintenance(release: Release) -> None:
 
 def strangers(release: Release) -> None:
     """The volume of another chart, and a client whose certificate has the members' authority."""
+    release.values["auth"] = {"client": PLAIN_TEXT}
     claim = f"data-{NAME}-0"
     volume = release.add_claim(claim)
     volume.joinpath("data").mkdir()
@@ -286,10 +362,10 @@ def strangers(release: Release) -> None:
     request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=walk", "-addext", "basicConstraints=CA:FALSE"]
     issue = ["-CA", "cert.pem", "-CAkey", "key.pem", "-out", "client.pem", "-keyout", "client-key.pem"]
     subprocess.run([*request, *issue], cwd=work, check=True, capture_output=True)
-    release.apply(replicaCount=1, auth={"peer": {"existingSecret": "given"}})
+    release.apply(replicaCount=1, auth={"client": PLAIN_TEXT, "peer": {"existingSecret": "given"}})
     until("the peer port accepts a member", lambda: steps.peer_port_accepts(release.pod(0), work / "cert.pem", work / "key.pem"))
     assert not steps.peer_port_accepts(release.pod(0), work / "client.pem", work / "client-key.pem")
     release.passed("the peer port refuses a client's certificate with the members' authority and common name")
 
 
-ALL = {scenario.__name__: scenario for scenario in (life, upgrade, mishaps, defaults, migration, maintenance, strangers)}
+ALL = {scenario.__name__: scenario for scenario in (life, upgrade, mishaps, defaults, users, migration, maintenance, strangers)}

@@ -2,8 +2,9 @@
 
 import unittest
 
+import yaml
 from control_plane import Object
-from rendering import hook_events, member_pod, render, workloads
+from rendering import REPOSITORY, hook_events, member_pod, render, workloads
 
 CLOSED = "networkPolicy.allowExternal=false,networkPolicy.allowExternalEgress=false"
 STORE = "networkPolicy.extraEgress[0].ports[0].port=443"
@@ -55,3 +56,11 @@ class Network(unittest.TestCase):
         objects = render(f"--set={CLOSED}")
         policies = [it for it in objects if it["kind"] == "NetworkPolicy"]
         self.assertFalse(any(allows(policies, "egress", pod, None, 443) for _, pod in workloads(objects)))
+
+    def test_the_plain_manifest_admits_only_members_and_labeled_clients(self) -> None:
+        objects = list(yaml.safe_load_all((REPOSITORY / "packaging/kubernetes/cluster.yaml").read_text()))
+        member, policies = member_pod(objects), policies_of(objects)
+        client, stranger = ({"metadata": {"labels": labels}} for labels in ({"etcd-client": "true"}, {"app": "other"}))
+        for other, expected in ((member, [2379, 2380]), (client, [2379, 2381]), (stranger, []), (None, [])):
+            with self.subTest(other):
+                self.assertEqual([port for port in (2379, 2380, 2381) if allows(policies, "ingress", member, other, port)], expected)

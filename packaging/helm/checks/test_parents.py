@@ -46,8 +46,10 @@ class Parents(unittest.TestCase):
         chart = self.parent(APISIX, f"apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: app}}\ndata: {names}")
         self.assertIn("needs an image of retcd", helm(chart=chart).stderr)
         self.assertIn("needs auth.client.secureTransport", helm(RETCD, "--set=etcd.auth.tls.enabled=true", chart=chart).stderr)
+        users = "--set=etcd.auth.rbac.create=true"
+        self.assertIn("auth.client.secureTransport has no default", helm(RETCD, users, chart=chart).stderr)
         for values, name in (("replicaCount=3", "my-etcd"), ("fullnameOverride=store", "store")):
-            objects = render(RETCD, f"--set=etcd.auth.rbac.create=true,etcd.{values}", chart=chart)
+            objects = render(RETCD, users, f"--set=etcd.auth.client.secureTransport=true,etcd.{values}", chart=chart)
             self.assertEqual(one(objects, "ConfigMap", "app")["data"], {"secret": name, "own": "my-app"})
             self.assertIn("etcd-root-password", one(objects, "Secret", name)["data"])
 

@@ -19,8 +19,8 @@ REFUSED = {
     "replicaCount=2": "choose 1, 3 or 5",
     "replicaCount=7": "choose 1, 3 or 5",
     "auth.peer.secureTransport=false": "authentication needs auth.peer.secureTransport",
-    "auth.client.enableAuthentication=true": "need auth.client.secureTransport",
-    "auth.client.existingSecret=mine": "needs auth.client.secureTransport",
+    "auth.client.secureTransport=false,auth.client.enableAuthentication=true": "need auth.client.secureTransport",
+    "auth.client.secureTransport=false,auth.client.existingSecret=mine": "needs auth.client.secureTransport",
     "auth.client.secureTranport=true": "secureTranport",
     "auth.token.type=jwt,auth.token.signMethod=ES256": "needs a key",
     "auth.rbac.create=false,auth.rbac.allowNoneAuthentication=false": "needs auth.rbac.create",
@@ -28,6 +28,9 @@ REFUSED = {
     "auth.rbac.users[0].name=root": "exists already",
     "auth.rbac.users[0].name=A": "give it an existingSecret",
     "auth.rbac.users[0].name=a,auth.rbac.users[0].roles={b}": "not in auth.rbac.roles",
+    "auth.rbac.roles[0].name=managed-by-helm": "Choose another name",
+    "backup.url=s3://a,encryption.keySecret=data": "set backup.keySecret",
+    "backup.url=s3://a,extraEnvVars[0].name=ETCD_ENCRYPTION_KEY_COMMAND,extraEnvVars[0].value=kms": "set backup.keySecret",
     "backup.url=/backup": "is on no volume",
     "backup.url=/backups,backup.existingClaim=a": "is on no volume",
     "backup.existingClaim=a": "no backup without backup.url",
@@ -53,7 +56,7 @@ REFUSED = {
 
 class Rendering(unittest.TestCase):
     def test_objects_fit_the_schemas_of_kubernetes(self) -> None:
-        objects = [it for values in VALUES.iterdir() for it in render(f"--values={values}")]
+        objects = [it for values in VALUES.iterdir() for it in render(f"--values={values}", chooses_tls=False)]
         built_in = [it for it in objects if not it["apiVersion"].startswith(("cert-manager.io", "monitoring.coreos.com"))]
         with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
             yaml.safe_dump_all(built_in, file)
@@ -83,14 +86,21 @@ class Rendering(unittest.TestCase):
 
         check(yaml.safe_load((CHART / "values.yaml").read_text()), json.loads((CHART / "values.schema.json").read_text()))
 
-    def test_the_examples_of_the_manual_render(self) -> None:
-        examples = re.findall(r"```yaml\n(.*?)```", (REPOSITORY / "docs/deploy/helm.md").read_text(), re.DOTALL)
+    def test_the_examples_of_the_manual_render_with_tls(self) -> None:
+        pages = [(REPOSITORY / "docs" / page).read_text() for page in ("deploy/helm.md", "migrate/bitnami.md")]
+        examples = [example for page in pages for example in re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)]
         self.assertTrue(examples)
         for example in examples:
             with self.subTest(example), tempfile.NamedTemporaryFile("w") as file:
                 file.write(example)
                 file.flush()
-                render(f"--values={file.name}")
+                objects = render(f"--values={file.name}", chooses_tls=False)
+                self.assertIn(("ETCD_LISTEN_CLIENT_URLS", "https://0.0.0.0:2379"), settings(objects))
+
+    def test_the_backup_of_encrypted_volumes_may_be_plain_by_choice(self) -> None:
+        choice = "extraEnvVars[0].name=ETCD_BACKUP_KEY_FILE,extraEnvVars[0].value=none"
+        objects = render(f"--set=backup.url=s3://a,encryption.keySecret=data,{choice}")
+        self.assertIn(("ETCD_BACKUP_KEY_FILE", "none"), settings(objects))
 
     def test_every_alert_of_the_manual_names_its_cluster(self) -> None:
         objects = render("--set=metrics.enabled=true,metrics.prometheusRule.enabled=true", "--namespace=123")

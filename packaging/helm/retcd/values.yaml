@@ -48,6 +48,7 @@ auth:
     roles: []
     # A user has a `password`, an `existingSecret` (with `existingSecretPasswordKey`, by default "password"), or `noPassword: true`.
     # With none of them it gets a random password, in the Secret FULLNAME-user-NAME.
+    # A user that leaves this list is deleted. The role managed-by-helm marks the chart's users.
     # - name: alice
     #   roles: [app]
     users: []
@@ -63,8 +64,9 @@ auth:
       filename: jwt-token.pem
 
   client:
-    # TLS for clients.
-    secureTransport: false
+    # TLS for clients. With authentication it has no default: set it to true, or to false to send
+    # passwords in plain text. A change cuts off clients until they switch, too.
+    # secureTransport: true
     # Clients must present a certificate (mTLS). Its common name is their user, unless they log in.
     enableAuthentication: false
     # Additional host names and IP addresses for the server certificate.
@@ -100,7 +102,8 @@ backup:
   existingClaim: ""
   # A Secret with the variables for the object store, such as AWS_ACCESS_KEY_ID.
   credentialsSecret: ""
-  # A Secret whose key `key` encrypts the backup.
+  # A Secret whose key `key` encrypts the backup. Required with encryption at rest, unless
+  # `extraEnvVars` chooses plain text with {name: ETCD_BACKUP_KEY_FILE, value: none}.
   keySecret: ""
   # Retention period, and the interval between full copies of the database.
   maxAge: 168h
@@ -316,3 +319,6 @@ jobs:
   podAnnotations: {}
   # Empty: requests of 50m CPU and 64Mi. The restore has the `resources` of a member.
   resources: {}
+
+# Not a setting. It is missing if `helm upgrade --reuse-values` has kept an older chart's defaults.
+defaultsVersion: 2

@@ -1,1 +1,3 @@
-{}
+# The only value without a default.
+auth:
+  client: {secureTransport: true}

@@ -29,6 +29,9 @@
 {{- end -}}
 {{- $roles := list "root" }}{{ $names := list "root" -}}
 {{- range $rbac.roles }}{{ $roles = append $roles .name }}{{ end -}}
+{{- if has (include "retcd.markerRole" .) $roles -}}
+{{- fail (printf "auth.rbac.roles: the chart marks its users with the role %s. Choose another name" (include "retcd.markerRole" .)) -}}
+{{- end -}}
 {{- range $user := $rbac.users -}}
 {{- if has .name $names }}{{ fail (printf "auth.rbac.users: the user %s exists already" .name) }}{{ end -}}
 {{- $names = append $names .name -}}
@@ -46,6 +49,7 @@
 {{- if and (not $backup.url) (or $backup.existingClaim $backup.credentialsSecret $backup.keySecret) -}}
 {{- fail "there is no backup without backup.url: set it, or remove the other values under backup" -}}
 {{- end -}}
+{{- include "retcd.checkBackupKey" . -}}
 {{- include "retcd.checkDirectory" (list . "backup" $backup.url $backup.existingClaim) -}}
 {{- include "retcd.checkDirectory" (list . "restore" $restore.from ($restore.existingClaim | default $backup.existingClaim)) -}}
 {{- $moments := list $restore.toRevision $restore.toTime $restore.beforeDelete | compact -}}
@@ -79,6 +83,34 @@
 {{- range .Values.extraEnvVars }}{{ if regexMatch $reserved .name -}}
 {{- fail (printf "extraEnvVars: remove %s. The chart decides on membership, data directory and users" .name) -}}
 {{- end }}{{ end -}}
+{{- end }}
+
+{{/*
+With passwords, TLS for clients is the user's choice. Plain text as a default would leak them, and
+TLS would cut off the clients of an existing release.
+*/}}
+{{- define "retcd.checkClientTls" -}}
+{{- if include "retcd.hasAuth" . -}}
+{{- $choice := .Values.auth.client.secureTransport -}}
+{{- $advice := "Set it to true for TLS, or to false to send passwords in plain text. To keep the clients of an existing release connected, keep its setting, which is false unless you chose true" -}}
+{{- if not (kindIs "bool" $choice) -}}
+{{- fail (printf "with authentication, auth.client.secureTransport has no default. %s" $advice) -}}
+{{- end -}}
+{{- /* Helm merges defaults into the values, so an older chart's `false` looks like a choice. */ -}}
+{{- if not (or $choice .Values.defaultsVersion) -}}
+{{- fail (printf "--reuse-values keeps an older chart's default for auth.client.secureTransport, so use --reset-then-reuse-values or --values instead. %s" $advice) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* An encrypted member does not start if its backup has no key. Refuse before pods restart. */}}
+{{- define "retcd.checkBackupKey" -}}
+{{- $settings := include "retcd.settings" . | fromYaml -}}
+{{- range .Values.extraEnvVars }}{{ $_ := set $settings .name (or .value .valueFrom) }}{{ end -}}
+{{- $isEncrypted := or $settings.ETCD_ENCRYPTION_KEY_FILE $settings.ETCD_ENCRYPTION_KEY_COMMAND -}}
+{{- if and $isEncrypted $settings.ETCD_BACKUP_URL (not $settings.ETCD_BACKUP_KEY_FILE) -}}
+{{- fail "with encryption at rest, the backup needs its own key: set backup.keySecret. For a backup in plain text, add {name: ETCD_BACKUP_KEY_FILE, value: none} to extraEnvVars" -}}
+{{- end -}}
 {{- end }}
 
 {{/* (list $ SECTION URL CLAIM): a backup in a directory must be on a volume of its own. */}}

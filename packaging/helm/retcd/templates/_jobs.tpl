@@ -2,7 +2,7 @@
 
 {{- define "retcd.applyUsers" -}}
 name: apply-users
-args: [auth, apply, /etc/retcd/users/users.json]
+args: [auth, apply, --prune-users-with-role={{ include "retcd.markerRole" . }}, /etc/retcd/users/users.json]
 {{- end }}
 
 {{- define "retcd.jobPodMetadata" -}}
@@ -43,7 +43,8 @@ template:
 
 {{/*
 (dict "root" $ "commands" LIST): the spec of a pod that runs the commands in order. Each has `name`, `args` and perhaps `envFrom`.
-With "needsUsers" it mounts users and passwords. With "isEarly" it starts although the release's Secrets do not exist yet.
+With "needsUsers" it mounts users and passwords, and with "needsUnmarkedUsers" also that record.
+With "isEarly" it starts although the release's Secrets do not exist yet.
 */}}
 {{- define "retcd.etcdctlPod" -}}
 {{- $root := .root }}{{ $isEarly := .isEarly | default false -}}
@@ -86,6 +87,9 @@ With "needsUsers" it mounts users and passwords. With "isEarly" it starts althou
       {{- if $.needsUsers }}
       - {name: users, mountPath: /etc/retcd/users, readOnly: true}
       {{- end }}
+      {{- if $.needsUnmarkedUsers }}
+      - {name: unmarked-users, mountPath: /etc/retcd/unmarked-users, readOnly: true}
+      {{- end }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -100,6 +104,9 @@ volumes:
   {{- if .needsUsers }}
   - name: users
     {{- include "retcd.usersVolume" $root | nindent 4 }}
+  {{- end }}
+  {{- if .needsUnmarkedUsers }}
+  - {name: unmarked-users, configMap: {name: {{ include "retcd.fullname" $root }}-unmarked-users}}
   {{- end }}
 {{- end }}
 {{- end }}

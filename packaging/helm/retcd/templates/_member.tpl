@@ -8,8 +8,8 @@ ETCD_EXCLUSIVE_DIR: /var/lib/etcd
 {{- if include "retcd.hasAuth" . }}
 ETCD_AUTH_FILE: /etc/retcd/users/users.json
 {{- end }}
-ETCD_LISTEN_CLIENT_URLS: {{ $auth.client.secureTransport | ternary "https" "http" }}://0.0.0.0:{{ $ports.client }}
-ETCD_LISTEN_PEER_URLS: {{ $auth.peer.secureTransport | ternary "https" "http" }}://0.0.0.0:{{ $ports.peer }}
+ETCD_LISTEN_CLIENT_URLS: {{ include "retcd.scheme" (list . "client") }}://0.0.0.0:{{ $ports.client }}
+ETCD_LISTEN_PEER_URLS: {{ include "retcd.scheme" (list . "peer") }}://0.0.0.0:{{ $ports.peer }}
 ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:{{ $ports.metrics }}
 ETCD_ADVERTISE_CLIENT_URLS: {{ include "retcd.url" (list . "client" "$(ETCD_NAME)") }}
 ETCD_INITIAL_ADVERTISE_PEER_URLS: {{ include "retcd.url" (list . "peer" "$(ETCD_NAME)") }}

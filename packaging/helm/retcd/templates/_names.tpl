@@ -69,10 +69,15 @@ annotations: {{- include "retcd.merged" (list $root .annotations $root.Values.co
 {{ include "retcd.fullname" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* (list $ SIDE): http or https. Without authentication, the value for clients may be unset. */}}
+{{- define "retcd.scheme" -}}
+{{- if (get (first .).Values.auth (last .)).secureTransport }}https{{ else }}http{{ end -}}
+{{- end }}
+
 {{/* (list $ SIDE POD): the URL of a pod for the side "client" or "peer". */}}
 {{- define "retcd.url" -}}
 {{- $root := first . }}{{ $side := index . 1 -}}
-{{- $scheme := (get $root.Values.auth $side).secureTransport | ternary "https" "http" -}}
+{{- $scheme := include "retcd.scheme" (list $root $side) -}}
 {{ $scheme }}://{{ last . }}.{{ include "retcd.podDomain" $root }}:{{ get $root.Values.containerPorts $side }}
 {{- end }}
 

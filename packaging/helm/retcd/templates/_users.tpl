@@ -1,4 +1,14 @@
-{{/* Users and their passwords. */}}
+{{/*
+Users and their passwords.
+
+Each user of the values, except root, also has a role without permissions that marks it as the
+chart's. The hook in hooks/finish.yaml deletes the marked users that the values lack. The mark is
+stored in the cluster, so it needs no `lookup`, and outlives failed hooks, rollbacks and restores.
+*/}}
+
+{{- define "retcd.markerRole" -}}
+managed-by-helm
+{{- end }}
 
 {{/* Not empty if authentication is on. `enabled` is the older name of `create`. */}}
 {{- define "retcd.hasAuth" -}}
@@ -19,7 +29,7 @@ and then the `password` from the values.
   key: {{ and $rbac.existingSecret $rbac.existingSecretPasswordKey | default "etcd-root-password" | quote }}
 {{- range $rbac.users }}
 - name: {{ quote .name }}
-  roles: {{ .roles | default list | toJson }}
+  roles: [{{ range .roles }}{{ quote . }}, {{ end }}]
   {{- if not .noPassword }}
   isOwn: {{ not .existingSecret }}
   password: {{ .password | default "" | quote }}
@@ -31,13 +41,15 @@ and then the `password` from the values.
 
 {{/* The file for `etcdctl auth apply` and for the members' --auth-file. */}}
 {{- define "retcd.authFile" -}}
-{{- $users := list -}}
+{{- $users := list }}{{ $marker := include "retcd.markerRole" . -}}
 {{- range $index, $user := include "retcd.users" . | fromYamlArray -}}
 {{- $entry := pick $user "name" "roles" -}}
+{{- if ne $user.name "root" }}{{ $_ := set $entry "roles" (append $user.roles $marker) }}{{ end -}}
 {{- if $user.secret }}{{ $_ := set $entry "passwordFile" (printf "/etc/retcd/users/password-%d" $index) }}{{ end -}}
 {{- $users = append $users $entry -}}
 {{- end -}}
-{{- dict "enabled" true "roles" .Values.auth.rbac.roles "users" $users | toPrettyJson -}}
+{{- $roles := append (.Values.auth.rbac.roles | default list) (dict "name" $marker) -}}
+{{- dict "enabled" true "roles" $roles "users" $users | toPrettyJson -}}
 {{- end }}
 
 {{/* The source of a volume with that file and the passwords. */}}

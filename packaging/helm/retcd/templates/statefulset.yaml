@@ -1,5 +1,6 @@
 {{- include "retcd.checkValues" . -}}
 {{- include "retcd.checkForeignValues" . -}}
+{{- include "retcd.checkClientTls" . -}}
 {{- include "retcd.checkCluster" . -}}
 {{- $pod := include "retcd.memberPod" . -}}
 {{- $checksums := dict "retcd/pod-checksum" (sha256sum $pod) "retcd/values-checksum" (include "retcd.valuesChecksum" .) -}}

@@ -3,8 +3,8 @@ apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "retcd.metadata" (dict "root" . "suffix" "users") | nindent 2 }}
 data:
-  users.json: |
-    {{- include "retcd.authFile" . | nindent 4 }}
+  {{- /* Quoted: JSON does not escape all characters that YAML refuses or takes for line breaks. */}}
+  users.json: {{ include "retcd.authFile" . | quote }}
 {{- range include "retcd.users" . | fromYamlArray }}
 {{- if .isOwn }}
 {{- $old := lookup "v1" "Secret" $.Release.Namespace .secret | dig "data" .key "" }}

@@ -7,7 +7,7 @@ use std::path::Path;
 use retcd_api::authpb::{Permission, UserAddOptions};
 use retcd_api::etcdserverpb as pb;
 use retcd_client::{Client, Error, RpcError};
-use retcd_command_line::{Action, Command, Exit, Failure, Invocation};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation};
 use retcd_tokens::auth_file::{AuthFile, GrantRule, Role, Step, User, describe};
 
 use super::{ROOT, enable_with_role};
@@ -31,6 +31,11 @@ The named roles and users are added, and lose the permissions and roles that the
 A permission has "prefix", "fromKey", "rangeEnd" or none of them. Paths are relative to the file's directory.
 
 A new user without "passwordFile" can authenticate only by certificate. Without "enabled", authentication stays on or off."#,
+    flags: &[Flag::text(
+        "prune-users-with-role",
+        "",
+        "delete the users that have this role and are not in the file, except root",
+    )],
     ..Command::new("apply", "", Action::Run(run))
 };
 
@@ -40,6 +45,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     };
     let plan = AuthFile::read(Path::new(OsStr::from_bytes(path)));
     let mut plan = plan.map_err(|error| Failure::bad_args(error.to_string()))?;
+    let marker = marker_role(invocation, &plan)?;
     let session = Session::open(invocation)?;
     // A new password ends the caller's own login.
     plan.users.sort_by_key(|user| Some(user.name.as_str()) == session.user());
@@ -49,6 +55,16 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if let Some((user, role)) = plan.missing_role(&roles) {
         return Err(Failure::bad_args(format!("user {user:?}: there is no role {role:?}")));
     }
+    let unlisted = match marker {
+        Some(role) => session.block_on(unlisted_users(&client, &plan, role)),
+        None => Ok(Vec::new()),
+    };
+    let unlisted = unlisted.map_err(|error| failure::request(&error))?;
+    if let Some(caller) = unlisted.iter().find(|name| Some(name.as_str()) == session.user()) {
+        return Err(Failure::bad_args(format!(
+            "user {caller:?} would delete itself: add it to the file, or log in as another user"
+        )));
+    }
     let connector = session.connector();
     let logins = connector::build(&connector.config, connector.tls.as_ref());
     let mut logins = logins.map_err(|error| failure::request(&error))?;
@@ -56,7 +72,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         logins = logins.with_timeout(session.command_timeout());
     }
     let mut applier = Applier { client, logins, report: String::new(), differences: Vec::new() };
-    let applied = session.block_on(applier.apply(&plan, &roles));
+    let applied = session.block_on(async {
+        // First, so that an error in another change does not leave these users their access.
+        applier.delete_users(&unlisted).await?;
+        applier.apply(&plan, &roles).await
+    });
     write_out(applier.report.as_bytes())?;
     applied.map_err(|error| failure::request(&error))?;
     if applier.differences.is_empty() {
@@ -64,6 +84,45 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let differences = applier.differences.join("; ");
     Err(Failure::new(Exit::Error, format!("the result differs from the file: {differences}")))
+}
+
+/// The role of `--prune-users-with-role`. The file must define it, because a mistyped name would
+/// delete nobody and succeed.
+fn marker_role<'a>(
+    invocation: &'a Invocation,
+    plan: &AuthFile,
+) -> Result<Option<&'a str>, Failure> {
+    if !invocation.flags.is_changed("prune-users-with-role") {
+        return Ok(None);
+    }
+    let name = invocation.flags.text("prune-users-with-role");
+    if plan.roles.iter().any(|role| role.name == name) {
+        return Ok(Some(name));
+    }
+    Err(Failure::bad_args(format!("--prune-users-with-role: the file defines no role {name:?}")))
+}
+
+/// The stored users that have `role` and are not in the file, except root.
+async fn unlisted_users(
+    client: &Client,
+    plan: &AuthFile,
+    role: &str,
+) -> Result<Vec<String>, Error> {
+    let mut unlisted = Vec::new();
+    for name in client.user_list(pb::AuthUserListRequest {}).await?.users {
+        if name == ROOT || plan.users.iter().any(|user| user.name == name) {
+            continue;
+        }
+        let roles = match client.user_get(pb::AuthUserGetRequest { name: name.clone() }).await {
+            // Another run has deleted it meanwhile.
+            Err(Error::Rpc(RpcError::UserNotFound)) => continue,
+            stored => stored?.roles,
+        };
+        if roles.iter().any(|held| held == role) {
+            unlisted.push(name);
+        }
+    }
+    Ok(unlisted)
 }
 
 struct Applier {
@@ -123,6 +182,17 @@ impl Applier {
         if is_enabled {
             for user in &plan.users {
                 self.verify_password(user).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_users(&mut self, names: &[String]) -> Result<(), Error> {
+        for name in names {
+            match self.client.user_delete(pb::AuthUserDeleteRequest { name: name.clone() }).await {
+                // Another run has deleted it meanwhile.
+                Err(Error::Rpc(RpcError::UserNotFound)) => {}
+                deleted => self.note(deleted, &format!("User {name} deleted"))?,
             }
         }
         Ok(())
