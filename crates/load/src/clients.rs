@@ -18,7 +18,6 @@ pub fn merge_clients<'a>(loads: impl Iterator<Item = &'a ClientLoad> + Clone) ->
         addresses: merge(|load| &load.addresses),
         prefixes: merge(|load| &load.prefixes),
         slow_requests: loads.flat_map(|load| &load.slow_requests).cloned().collect(),
-        ..Default::default()
     };
     merged.slow_requests.sort_by_key(|request| std::cmp::Reverse(request.time_ms));
     merged.slow_requests.truncate(SLOW_REQUESTS_MAX);

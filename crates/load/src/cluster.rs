@@ -20,11 +20,10 @@ pub fn combine(request: &OverviewRequest, mut members: Vec<MemberOverview>) -> O
     for (name, measure) in Measure::named(&request.curves) {
         // `None` stands for the latest value.
         let value = |point: Option<usize>| rounded(total(&members, &name, measure, point));
-        let mut curve = Curve {
+        let curve = Curve {
             values: (0..response.times.len()).map(Some).map(value).collect(),
             latest: value(None),
             name,
-            ..Default::default()
         };
         response.curves.push(curve);
     }

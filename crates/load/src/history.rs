@@ -98,12 +98,8 @@ impl LoadHistory {
             let value = |sample: &Option<Sample>| {
                 sample.as_ref().map_or(f64::NAN, |sample| rounded(sample.value(measure)))
             };
-            let mut curve = Curve {
-                name,
-                values: steps.iter().map(value).collect(),
-                latest: value(&latest),
-                ..Default::default()
-            };
+            let curve =
+                Curve { name, values: steps.iter().map(value).collect(), latest: value(&latest) };
             overview.curves.push(curve);
 
             if let Measure::Percentile(latency, _) = measure
@@ -116,11 +112,10 @@ impl LoadHistory {
                         |it: &Sample| it.growth.latencies[latency as usize].to_rates(it.seconds);
                     sample.as_ref().map_or_default(rates)
                 };
-                let mut curve = DistributionCurve {
+                let curve = DistributionCurve {
                     name: latency.name().into(),
                     values: steps.iter().map(rates).collect(),
                     latest: Some(rates(&latest)),
-                    ..Default::default()
                 };
                 overview.distributions.push(curve);
             }

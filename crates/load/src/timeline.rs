@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     fn times(range_seconds: i64, points: i64, time_ms: i64) -> Vec<i64> {
-        let mut request = OverviewRequest { range_seconds, points, time_ms, ..Default::default() };
+        let request = OverviewRequest { range_seconds, points, time_ms, ..Default::default() };
         Timeline::of(&request).times()
     }
 

@@ -96,7 +96,7 @@ fn programs(commit: &str) -> Result<Vec<Program>, Box<dyn Error>> {
     }
     for name in intended::PROGRAMS {
         let at = programs.iter().position(|program| program.name == *name);
-        programs.remove(at.ok_or(format!("remove {name:?} from intended.rs"))?);
+        programs.remove(at.ok_or_else(|| format!("remove {name:?} from intended.rs"))?);
     }
     Ok(programs)
 }

@@ -14,7 +14,7 @@ pub(crate) use self::scraped::Scraped;
 
 /// A request for the latest values of these curves at one member.
 pub(crate) fn request(curves: &[&str]) -> OverviewRequest {
-    let mut request = OverviewRequest {
+    let request = OverviewRequest {
         curves: curves.iter().map(|name| (*name).to_owned()).collect(),
         ..Default::default()
     };

@@ -237,7 +237,7 @@ async fn view(
     let (mut view, kinds) = (ConditionsResponse::default(), kinds.unwrap_or_default());
     (view.observers, view.arbiters) = (kinds.observers, kinds.arbiters);
     for old in members.unwrap_or_default().members {
-        let mut state = MemberConditions {
+        let state = MemberConditions {
             member: old.member,
             status: old.status,
             error: old.error,

@@ -172,7 +172,7 @@ impl World {
                 ..Default::default()
             };
             for voter in self.voters().filter(|_| self.status(host).leader == host.id) {
-                let mut it = VoterState {
+                let it = VoterState {
                     member: voter.id,
                     answers: voter.is_connected(),
                     is_caught_up: voter.is_caught_up(),

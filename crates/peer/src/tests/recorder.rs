@@ -290,13 +290,12 @@ impl PeerRequests for Recorder {
 
     fn state(&self) -> BoxFuture<MemberConditions> {
         let error = "recorded".to_owned();
-        let mut state = MemberConditions { error, ..Default::default() };
+        let state = MemberConditions { error, ..Default::default() };
         Box::pin(async move { state })
     }
 
     fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>> {
-        let mut overview =
-            MemberOverview { release: request.curves.concat(), ..Default::default() };
+        let overview = MemberOverview { release: request.curves.concat(), ..Default::default() };
         Box::pin(async move { Ok(overview) })
     }
 

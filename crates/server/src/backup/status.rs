@@ -37,7 +37,6 @@ impl BackupStatus {
             lag_seconds: self.tail.lag().as_secs_f64(),
             copy_time_ms: self.status.copied_ms.load(Ordering::Relaxed),
             problem: self.problem().unwrap_or_default(),
-            ..Default::default()
         }
     }
 

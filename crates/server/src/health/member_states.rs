@@ -25,13 +25,12 @@ pub(crate) async fn own(health: &Health) -> MemberConditions {
     for (member, took) in network.round_trips() {
         state.round_trips.push(RoundTrip { member, seconds: took.as_secs_f64() });
     }
-    let mut report = MemberReport {
+    let report = MemberReport {
         conditions: conditions::current(health),
         connected_peers: network.streaming_peers(),
         voters: node.leader_requests.own_redundancy().as_ref().map_or_else(Vec::new, voters),
         is_shadow: node.local.is_shadow(),
         has_open_peer_port: admission::has_open_peer_port(&health.calls),
-        ..Default::default()
     };
     state.report = Some(report);
     state
@@ -80,7 +79,6 @@ pub(crate) fn voters(redundancy: &Redundancy) -> Vec<VoterState> {
         is_caught_up: voter.progress == Progress::CaughtUp,
         is_damaged: voter.is_damaged,
         is_needed: redundancy.needs(voter),
-        ..Default::default()
     });
     states.collect()
 }

@@ -60,7 +60,7 @@ pub(crate) async fn health(health: &Health, metadata: &Metadata) -> Result<Answe
 
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
     let facts = retcd_health::merge(Request { now, ..Request::default() }, &[response], None);
-    let mut verdict = pb::HealthResponse {
+    let verdict = pb::HealthResponse {
         report_json: retcd_health::examine(&facts).to_json(&facts).to_string(),
         ..Default::default()
     };
@@ -90,6 +90,5 @@ fn host_settings(health: &Health) -> pb::HostSettings {
         wal_dir: config.wal_dir.as_deref().map_or_default(absolute),
         encryption_key_file: absolute(config.encryption.key_file.as_ref()),
         joins: !config.joining.urls.is_empty(),
-        ..Default::default()
     }
 }

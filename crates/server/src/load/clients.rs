@@ -76,8 +76,7 @@ impl Clients {
         {
             let name = shortened(name);
             if shares.len() < NAMES_MAX && !shares.contains_key(name) {
-                let mut share =
-                    LoadShare { name: Bytes::copy_from_slice(name), ..Default::default() };
+                let share = LoadShare { name: Bytes::copy_from_slice(name), ..Default::default() };
                 shares.insert(share.name.clone(), share);
             }
             if let Some(share) = shares.get_mut(name) {

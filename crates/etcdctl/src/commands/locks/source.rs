@@ -89,7 +89,7 @@ impl Source {
     /// Seconds since 1970 by the member's clock, since stamps follow the members' clocks. This
     /// host's clock serves for a release that does not report its own.
     pub(crate) async fn now(&self) -> i64 {
-        let mut request = OverviewRequest { range_seconds: 1, local: true, ..Default::default() };
+        let request = OverviewRequest { range_seconds: 1, local: true, ..Default::default() };
         let overview = self.client.inspection().overview(request).await;
         overview.ok().and_then(|overview| overview.times.last().copied()).unwrap_or_else(|| {
             SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed()
