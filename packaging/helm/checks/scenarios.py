@@ -240,10 +240,10 @@ def users(release: Release) -> None:
     expect("alice", "bob", "carol", odd)
     assert "OK" in etcdctl("carol", "put", "reports", "1") and "OK" in etcdctl("alice", "put", "extra", "1")
     apply = ("auth", "apply", "/etc/retcd/users/users.json")
-    assert "defines no role" in etcdctl(odd, *apply, "--prune-users-with-role=mistyped")
+    assert "defines no role" in etcdctl(odd, *apply, "--prune-holders-of=mistyped")
     release.etcdctl(release.pod(0), "user", "grant-role", "bob", "root")
     release.etcdctl(release.pod(0), "user", "grant-role", "bob", "reports")
-    assert "would delete itself" in etcdctl("bob", *apply, "--prune-users-with-role=reports")
+    assert "would delete itself" in etcdctl("bob", *apply, "--prune-holders-of=reports")
     release.etcdctl(release.pod(0), "user", "grant-role", "root", "managed-by-helm")
 
     # Kubernetes rejects the label, and with it the hook's Job.

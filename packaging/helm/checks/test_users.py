@@ -62,7 +62,7 @@ class Users(unittest.TestCase):
         self.assertEqual(auth_file(objects)["roles"], [{"name": MARKER}])
         job = one(objects, "Job", "-finish")
         self.assertEqual(hook_events(job), {"post-install", "post-upgrade", "post-rollback"})
-        self.assertIn(f"--prune-users-with-role={MARKER}", job["spec"]["template"]["spec"]["containers"][0]["args"])
+        self.assertIn(f"--prune-holders-of={MARKER}", job["spec"]["template"]["spec"]["containers"][0]["args"])
 
     def test_names_stay_text(self) -> None:
         users = [{"name": name, "noPassword": True, "roles": [name]} for name in ODD_NAMES]

@@ -2,7 +2,7 @@
 
 {{- define "retcd.applyUsers" -}}
 name: apply-users
-args: [auth, apply, --prune-users-with-role={{ include "retcd.markerRole" . }}, /etc/retcd/users/users.json]
+args: [auth, apply, --prune-holders-of={{ include "retcd.markerRole" . }}, /etc/retcd/users/users.json]
 {{- end }}
 
 {{- define "retcd.jobPodMetadata" -}}

@@ -32,9 +32,9 @@ A permission has "prefix", "fromKey", "rangeEnd" or none of them. Paths are rela
 
 A new user without "passwordFile" can authenticate only by certificate. Without "enabled", authentication stays on or off."#,
     flags: &[Flag::text(
-        "prune-users-with-role",
+        "prune-holders-of",
         "",
-        "delete the users that have this role and are not in the file, except root",
+        "users with this role, except root, are deleted if the file lacks them, and lose their password if it has none",
     )],
     ..Command::new("apply", "", Action::Run(run))
 };
@@ -75,7 +75,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let applied = session.block_on(async {
         // First, so that an error in another change does not leave these users their access.
         applier.delete_users(&unlisted).await?;
-        applier.apply(&plan, &roles).await
+        applier.apply(&plan, &roles, marker).await
     });
     write_out(applier.report.as_bytes())?;
     applied.map_err(|error| failure::request(&error))?;
@@ -86,20 +86,20 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     Err(Failure::new(Exit::Error, format!("the result differs from the file: {differences}")))
 }
 
-/// The role of `--prune-users-with-role`. The file must define it, because a mistyped name would
+/// The role of `--prune-holders-of`. The file must define it, because a mistyped name would
 /// delete nobody and succeed.
 fn marker_role<'a>(
     invocation: &'a Invocation,
     plan: &AuthFile,
 ) -> Result<Option<&'a str>, Failure> {
-    if !invocation.flags.is_changed("prune-users-with-role") {
+    if !invocation.flags.is_changed("prune-holders-of") {
         return Ok(None);
     }
-    let name = invocation.flags.text("prune-users-with-role");
+    let name = invocation.flags.text("prune-holders-of");
     if plan.roles.iter().any(|role| role.name == name) {
         return Ok(Some(name));
     }
-    Err(Failure::bad_args(format!("--prune-users-with-role: the file defines no role {name:?}")))
+    Err(Failure::bad_args(format!("--prune-holders-of: the file defines no role {name:?}")))
 }
 
 /// The stored users that have `role` and are not in the file, except root.
@@ -137,7 +137,12 @@ struct Applier {
 }
 
 impl Applier {
-    async fn apply(&mut self, plan: &AuthFile, roles: &[String]) -> Result<(), Error> {
+    async fn apply(
+        &mut self,
+        plan: &AuthFile,
+        roles: &[String],
+        marker: Option<&str>,
+    ) -> Result<(), Error> {
         let mut is_enabled = self.client.auth_status(pb::AuthStatusRequest {}).await?.enabled;
         let needs_root = plan.users.iter().any(|user| user.roles.iter().any(|role| role == ROOT));
         let names =
@@ -173,6 +178,10 @@ impl Applier {
         }
         for user in plan.users.iter().filter(|user| users.contains(&user.name)) {
             self.set_password(user, is_enabled).await?;
+            let is_marked = user.roles.iter().any(|role| Some(role.as_str()) == marker);
+            if is_marked && user.password.is_none() && user.name != ROOT {
+                self.remove_password(user).await?;
+            }
         }
         if !is_enabled && plan.is_enabled == Some(true) {
             let enabled = enable_with_role(&self.client).await;
@@ -196,6 +205,19 @@ impl Applier {
             }
         }
         Ok(())
+    }
+
+    /// Only a login tells whether a user has a password, and only a new user can be without one.
+    async fn remove_password(&mut self, user: &User) -> Result<(), Error> {
+        let login = pb::AuthenticateRequest { name: user.name.clone(), password: String::new() };
+        match self.logins.authenticate(login).await {
+            Err(Error::Rpc(RpcError::NoPasswordUser)) => Ok(()),
+            Ok(_) | Err(Error::Rpc(RpcError::AuthFailed | RpcError::AuthNotEnabled)) => {
+                let created = self.create_again(user).await;
+                self.note(created, &format!("Password of user {} removed", user.name))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn permissions(&self, role: &Role) -> Result<Vec<Permission>, Error> {

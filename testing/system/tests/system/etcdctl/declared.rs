@@ -156,3 +156,30 @@ fn members_are_removed_by_their_urls() {
     assert!(refusal(&tool, &["member", "remove", "1", &urls]).contains("either"));
     Tool::new(&binary("etcdctl"), &absent).expect(&["member", "remove", "--peer-urls="]);
 }
+
+#[test]
+fn holders_of_a_pruned_role_keep_only_what_the_file_gives_them() {
+    let setting = Setting::new();
+    setting.write("password", "secret");
+    let file = |users: &str| {
+        let root = r#"{"name": "root", "passwordFile": "password"}"#;
+        let roles = r#"[{"name": "managed", "permissions": [{"type": "read", "key": "a"}]}]"#;
+        let text = format!(r#"{{"enabled": true, "roles": {roles}, "users": [{root}, {users}]}}"#);
+        setting.write("users.json", text)
+    };
+    let user =
+        |name| format!(r#"{{"name": "{name}", "passwordFile": "password", "roles": ["managed"]}}"#);
+    setting.tool().expect(&["user", "add", "unmanaged:secret"]);
+    setting.tool().expect(&["auth", "apply", &file(&["gone", "web"].map(user).join(","))]);
+    setting.login("web:secret").expect(&["get", "a"]);
+
+    let (root, file) =
+        (setting.login("root:secret"), file(r#"{"name": "web", "roles": ["managed"]}"#));
+    refusal(&root, &["auth", "apply", &file, "--prune-holders-of=manged"]);
+    let apply = || root.expect(&["auth", "apply", &file, "--prune-holders-of=managed"]);
+    assert!(apply().contains("Password of user web removed"));
+    assert_eq!(apply(), "");
+    assert_eq!(root.expect(&["user", "list"]), "root\nunmanaged\nweb\n");
+    assert!(root.expect(&["user", "get", "web"]).contains("managed"));
+    refusal(&setting.login("web:secret"), &["get", "a"]);
+}
