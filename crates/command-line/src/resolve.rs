@@ -26,11 +26,7 @@ pub fn resolve(
                 path.push(subcommand);
                 rest.remove(position);
             }
-            None if path.len() == 1 || path.iter().any(|it| it.section == EXTRA) => {
-                return Err(unknown_command(&path, &rest[..position], &word));
-            }
-            // etcd's groups print their help and succeed.
-            None => return Ok((path, rest)),
+            None => return Err(unknown_command(&path, &rest[..position], &word)),
         }
     }
 }
@@ -118,8 +114,8 @@ mod tests {
     }
 
     #[test]
-    fn only_groups_that_etcd_lacks_refuse_unknown_subcommands() {
-        assert_eq!(name("lock keys rotat3"), Ok("keys"));
+    fn groups_refuse_unknown_subcommands() {
+        assert!(name("lock keys rotat3").is_err());
         let message = "unknown command \"rotat3\" for \"tool console keys\"\n\n\
                        Did you mean this?\n\trotate\n";
         let usage = "Run 'tool console keys --help' for usage.".to_owned();

@@ -3,7 +3,7 @@
 use retcd_go_format::quote::quote;
 use retcd_go_format::stray;
 
-use crate::command::{Action, Command, EXTRA, Invocation, declared};
+use crate::command::{Action, Command, Invocation, declared};
 use crate::failure::{Exit, Failure};
 use crate::flags::{HELP, Parsed, parse_with};
 use crate::resolve::resolve;
@@ -38,7 +38,7 @@ pub fn run(root: &'static Command, line: &[Vec<u8>]) -> Result<(), Failure> {
         }
         Action::Help => print_help(root, line, &args),
         // Operands after `--` are no subcommands.
-        Action::Group if !args.is_empty() && path.iter().any(|it| it.section == EXTRA) => {
+        Action::Group if !args.is_empty() => {
             Err(Failure::new(Exit::Error, "a subcommand is required")
                 .with_usage(help::usage(&path)))
         }
@@ -75,8 +75,8 @@ fn print_help(root: &'static Command, line: &[Vec<u8>], topic: &[Vec<u8>]) -> Re
             let words: Vec<String> =
                 topic.iter().map(|word| format!("`{}`", String::from_utf8_lossy(word))).collect();
             let words = without_passwords(&words.join(" "), line, topic);
-            eprintln!("Unknown help topic [{words}]\n{}", help::usage(&[root]));
-            Ok(())
+            let failure = Failure::new(Exit::Error, format!("Unknown help topic [{words}]"));
+            Err(failure.with_usage(help::usage(&[root])))
         }
     }
 }

@@ -102,7 +102,8 @@ fn read_without_subcommand(arguments: &[String]) -> Result<Command, UsageError> 
     for argument in arguments {
         let message = match Argument::of(argument) {
             Argument::End | Argument::Flag("help", _) => break,
-            Argument::Other => continue,
+            Argument::Other if ["help", "start"].contains(&&**argument) => continue,
+            Argument::Other => format!("unknown command {argument:?} for \"etcd gateway\""),
             Argument::Flag(name, _) => format!("unknown flag: --{name}"),
             Argument::Invalid(message) => message,
         };
@@ -240,7 +241,8 @@ mod tests {
 
     #[test]
     fn help_can_be_requested_in_several_ways() {
-        for line in ["", "-h", "--help", "word", "help start", "word -h --nope"] {
+        assert!(read_line("strat").is_err());
+        for line in ["", "-h", "--help", "help start", "-h --nope"] {
             assert_eq!(read_line(line), Ok(Command::Help), "{line}");
         }
         for line in ["start -h", "start --help --nope", "-h start", "start --listen-addr=a -h"] {

@@ -6,7 +6,7 @@ use retcd_testkit::{Manual, generated_man_pages, generated_page};
 use crate::commands::ROOT;
 
 const EXIT_CODES: [(&str, &str); 11] = [
-    ("0", "success; as in etcd, also an unknown subcommand of etcd's groups, such as `member`"),
+    ("0", "success"),
     ("1", "the request failed, or the command line is invalid"),
     ("2", "no connection, or a lease request failed"),
     ("3", "invalid standard input, or an invalid file for `kv import`"),

@@ -57,10 +57,10 @@ pub(crate) fn prompt_for_new(user: &str) -> Result<String, Failure> {
     Ok(password)
 }
 
-/// Reads a word from stdin, for scripts.
-pub(crate) fn read_word() -> Result<String, Failure> {
+/// Reads a line from stdin, for scripts, without a byte order mark and surrounding white space.
+pub(crate) fn read_from_stdin() -> Result<String, Failure> {
     let line = read_line(&mut std::io::stdin().lock(), false)?;
-    Ok(line.split_whitespace().next().unwrap_or_default().to_owned())
+    Ok(line.trim_start_matches('\u{feff}').trim().to_owned())
 }
 
 fn read_line(input: &mut impl Read, is_edited: bool) -> Result<String, Failure> {

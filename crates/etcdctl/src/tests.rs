@@ -27,7 +27,7 @@ fn commands_are_found_by_unique_prefixes() {
     assert_eq!((name("to"), name("tr")), ("top".to_owned(), "tree".to_owned()));
     assert_eq!(["con", "cont", "s", "st"].map(name), ["console", "context", "snapshot", "status"]);
     assert!(resolved("limit lst").is_err());
-    assert_eq!(name("lease xyz"), "lease", "a group takes unknown words as arguments");
+    assert!(resolved("lease xyz").is_err());
 }
 
 #[test]

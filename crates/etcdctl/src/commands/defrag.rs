@@ -23,6 +23,7 @@ pub(super) const COMMAND: Command = Command {
 
 /// One member after the other, because a member answers nothing else during its defragmentation.
 fn run(invocation: &Invocation) -> Result<(), Failure> {
+    super::no_endpoint_operands(invocation)?;
     if !invocation.flags.text("data-dir").is_empty() {
         return Err(moved::to_etcdutl("defrag --data-dir"));
     }

@@ -93,6 +93,7 @@ fn no_list(failure: Failure) -> Failure {
 }
 
 fn health(invocation: &Invocation) -> Result<(), Failure> {
+    super::no_endpoint_operands(invocation)?;
     let session = Session::open(invocation)?;
     let (endpoints, fallback) = known_endpoints(&session)?;
     let all = session.block_on(async {
@@ -214,6 +215,7 @@ fn describe(reply: &AlarmResponse) -> Option<String> {
 }
 
 fn status(invocation: &Invocation) -> Result<(), Failure> {
+    super::no_endpoint_operands(invocation)?;
     let session = Session::open(invocation)?;
     let prints_fields = session.printer.format == Format::Fields;
     let (all, failure) = call_each(&session, "status", async |client| {
@@ -258,6 +260,7 @@ async fn notices(client: &Client) -> Vec<String> {
 }
 
 fn hash_kv(invocation: &Invocation) -> Result<(), Failure> {
+    super::no_endpoint_operands(invocation)?;
     let revision = invocation.flags.int("rev");
     let session = Session::open(invocation)?;
     let hash = async |client: Client| {

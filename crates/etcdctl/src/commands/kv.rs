@@ -299,7 +299,8 @@ fn last_deletion(session: &Session, prefix: &[u8]) -> Result<Found, Failure> {
             Err(only_in_backup(&problem, prefix, "--before-delete"))
         }
         Err(error) if is_unimplemented(&error) => Err(Failure::error(
-            &"--before-delete needs the endpoint of a retcd member. With etcd, find the deletion \
+            &"--before-delete needs the endpoint of a retcd member, not of etcd or of a proxy with a \
+              namespace. Otherwise find the deletion \
               with `etcdctl watch --prefix --rev N -w json`, and pass the revision before it as --rev",
         )),
         Err(error) => Err(denied(&error, "read", prefix)),

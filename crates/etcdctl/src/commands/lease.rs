@@ -1,7 +1,7 @@
 //! `lease`: grants, renews, revokes and shows leases.
 
 use retcd_api::etcdserverpb::LeaseGrantResponse;
-use retcd_client::Error;
+use retcd_client::{Error, RpcError};
 
 use super::lease_id;
 use crate::failure;
@@ -104,12 +104,10 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
         return session.print(&Reply::LeaseKeepAlive(&reply));
     }
     session.block_on(renew_until_gone(&session, id))?;
-    match session.printer.format {
-        Format::Simple { .. } => {
-            write_out(format!("lease {id:016x} expired or revoked.\n").as_bytes())
-        }
-        Format::Fields | Format::Json | Format::Protobuf | Format::Table => Ok(()),
+    if let Format::Simple { .. } = session.printer.format {
+        write_out(format!("lease {id:016x} expired or revoked.\n").as_bytes())?;
     }
+    Err(bad_connection(&Error::Rpc(RpcError::LeaseNotFound)))
 }
 
 /// Renews a lease and prints the responses. As in etcdctl, responses are dropped while the output

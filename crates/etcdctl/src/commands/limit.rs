@@ -176,7 +176,7 @@ fn explained(error: &Error) -> Failure {
     match error {
         Error::Rpc(error) if error.code() == Code::Unimplemented => Failure::new(
             Exit::Error,
-            "this member does not support limits: it is etcd or an older release",
+            "this member does not support limits: it is etcd, an older release or a proxy with a namespace",
         ),
         error => failure::request(error),
     }

@@ -156,3 +156,11 @@ fn range_end_is_implied() -> Failure {
         "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
     )
 }
+
+/// Refuses operands: the command would succeed for another member than the one that they name.
+fn no_endpoint_operands(invocation: &retcd_command_line::Invocation) -> Result<(), Failure> {
+    access::no_arguments(
+        invocation,
+        "this command takes no arguments; name members with --endpoints",
+    )
+}

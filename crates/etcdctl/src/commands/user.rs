@@ -4,16 +4,18 @@ use retcd_api::authpb::UserAddOptions;
 use retcd_api::etcdserverpb::{
     AuthRoleGetRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
     AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
+    AuthenticateRequest,
 };
+use retcd_client::{Error, RpcError};
 
 use super::access::{change, names, no_arguments, only_name};
 use super::text;
 use crate::failure;
 use crate::password;
-use crate::print::{Reply, write_out};
+use crate::print::{Done, Reply, write_out};
 use crate::session::Session;
 use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Flag, Flags, Invocation};
+use retcd_command_line::{Action, Command, Exit, Flag, Flags, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",
@@ -89,7 +91,9 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
 fn new_user(argument: &str, flags: &Flags) -> Result<AuthUserAddRequest, Failure> {
     let no_password = flags.bool("no-password");
     let from_flag = flags.text("new-user-password");
-    let (name, password) = if no_password {
+    let (name, password) = if no_password && !from_flag.is_empty() {
+        return Err(Failure::bad_args("--no-password and --new-user-password exclude each other"));
+    } else if no_password {
         (argument, String::new())
     } else if !from_flag.is_empty() {
         (argument, from_flag.to_owned())
@@ -101,6 +105,10 @@ fn new_user(argument: &str, flags: &Flags) -> Result<AuthUserAddRequest, Failure
     } else {
         (argument, read_password(argument, flags)?)
     };
+    // No etcd client logs in with it, but anybody could at the JSON gateway.
+    if password.is_empty() && !no_password {
+        return Err(Failure::bad_args("empty password; --no-password adds a user without one"));
+    }
     let options = Some(UserAddOptions { no_password });
     Ok(AuthUserAddRequest { name: name.to_owned(), password, options, ..Default::default() })
 }
@@ -109,7 +117,7 @@ fn read_password(user: &str, flags: &Flags) -> Result<String, Failure> {
     if flags.bool(INTERACTIVE.name) {
         password::prompt_for_new(user)
     } else {
-        password::read_word()
+        password::read_from_stdin()
     }
 }
 
@@ -153,10 +161,29 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
 fn change_password(invocation: &Invocation) -> Result<(), Failure> {
     let name = only_name(invocation, "user passwd command requires user name as its argument")?;
     let password = read_password(&name, &invocation.flags)?;
+    if password.is_empty() {
+        return Err(Failure::bad_args("empty password"));
+    }
+    let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
     let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    change(invocation, "Password updated", async |client| {
-        Ok(client.user_change_password(request).await?.header)
-    })
+    let session = Session::open(invocation)?;
+    let client = session.client_without_default_timeout();
+    let changed = session.block_on(async {
+        let header = client.user_change_password(request).await?.header;
+        // An etcd member reports success for a user who cannot have a password.
+        match session.client().authenticate(login).await {
+            Err(error @ Error::Rpc(RpcError::NoPasswordUser)) => Err(error),
+            _ => Ok(header),
+        }
+    });
+    let header = changed.map_err(|error| match error {
+        Error::Rpc(RpcError::NoPasswordUser) => Failure::new(
+            Exit::Error,
+            "the user was created with --no-password and cannot get one; delete it and add it again",
+        ),
+        error => failure::request(&error),
+    })?;
+    session.print(&Reply::Done(&Done { header, sentence: "Password updated".into() }))
 }
 
 fn grant_role(invocation: &Invocation) -> Result<(), Failure> {

@@ -3,8 +3,8 @@
 //! | against | check |
 //! |---|---|
 //! | other local users | a one-time token buys the session secret, which every call must carry |
-//! | DNS rebinding | `Host` is a loopback name |
-//! | other web pages | `Origin` is that host; and they cannot set a header without a preflight, which is refused |
+//! | DNS rebinding | `Host` is a loopback name, or the browser has used https, through a proxy |
+//! | other web pages | `Origin` is the console's own; and they cannot set a header without a preflight, which is refused |
 //!
 //! The secret travels in a header, not in a cookie: a browser sends the cookies of 127.0.0.1 to every port, also to other users' servers.
 
@@ -12,7 +12,8 @@ use std::cell::RefCell;
 use std::fmt::Write;
 
 use http::HeaderMap;
-use http::header::{AUTHORIZATION, HOST, ORIGIN};
+use http::header::{AUTHORIZATION, HOST};
+use retcd_http_server::browser::is_from_own_page_or_none;
 
 pub(super) struct Access {
     token: RefCell<String>,
@@ -46,11 +47,11 @@ impl Access {
 pub(super) fn check_origin(headers: &HeaderMap) -> Result<(), &'static str> {
     let hosts: Vec<_> =
         headers.get_all(HOST).iter().map(|host| host.to_str().unwrap_or_default()).collect();
-    let host = match hosts[..] {
-        [host] if is_loopback(host) => host,
-        _ => return Err("the console answers only at 127.0.0.1 and localhost"),
-    };
-    if headers.get_all(ORIGIN).iter().any(|origin| *origin != format!("http://{host}")) {
+    // A browser sends this header only over https, and to loopback addresses.
+    if !matches!(hosts[..], [host] if is_loopback(host) || headers.contains_key("sec-fetch-site")) {
+        return Err("the console answers only at 127.0.0.1 and localhost, or behind a TLS proxy");
+    }
+    if !is_from_own_page_or_none(headers, false, |_| false) {
         return Err("the console does not answer other web pages");
     }
     Ok(())

@@ -129,12 +129,19 @@ impl Call<'_> {
         if !request.password.is_empty() {
             request.hashed_password = self.hash(std::mem::take(&mut request.password)).await?;
         }
-        self.checked_change(Request::AuthUserChangePassword, &request, || {
+        let change = self.checked_change(Request::AuthUserChangePassword, &request, || {
             // Go also decodes base64 with line breaks or stray bits.
             let hash = BASE64_STANDARD.decode(&request.hashed_password);
             hash.map(drop).map_err(|_| RpcError::from(&Rejection::NoPassword))
-        })
-        .await
+        });
+        let answer = change.await?;
+        // As in etcd, the entry succeeds without storing the password.
+        if !request.hashed_password.is_empty()
+            && self.services.reader.is_user_without_password(&request.name)
+        {
+            return Err(RpcError::NoPasswordUser);
+        }
+        Ok(answer)
     }
 
     /// Hashes a password, unless the call's token is invalid.

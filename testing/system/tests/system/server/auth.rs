@@ -346,3 +346,51 @@ async fn the_common_name_of_a_certificate_is_the_user() {
     );
     drop(member);
 }
+
+#[test]
+fn a_new_password_works_or_the_command_fails() {
+    for server in
+        [Some(server_binary()), real_etcd().map(|dir| dir.join("etcd"))].into_iter().flatten()
+    {
+        let member = Member::start(&server, &["--bcrypt-cost=4"]);
+        let open = Tool::new(&binary("etcdctl"), &member.endpoint());
+        open.expect(&["user", "add", "certified", "--no-password"]);
+        assert_ne!(
+            open.run(&["user", "add", "both", "--no-password", "--new-user-password=p"]).code,
+            0
+        );
+        assert_ne!(open.run(&["user", "add", "empty:"]).code, 0);
+        let (root, _) = retcd_testkit::fixture::enable_auth(&open);
+        let passwd = |user, input: &str| {
+            root.run_with_input(&["user", "passwd", user, "--interactive=false"], input.as_bytes())
+                .code
+        };
+        assert_ne!(passwd("certified", "new\n"), 0);
+        assert_ne!(passwd("ci", ""), 0);
+        open.expect(&["--user=ci:ci-password", "get", "ci/"]);
+        assert_eq!(passwd("ci", "\u{feff}two words\r\n"), 0);
+        open.expect(&["--user=ci:two words", "get", "ci/"]);
+        root.expect(&["user", "grant-role", "ci", "ci"]);
+        root.expect(&["role", "grant-permission", "ci", "readwrite", "ci/", "--prefix"]);
+    }
+}
+
+#[tokio::test]
+async fn a_member_refuses_a_password_for_a_user_without_one() {
+    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    Tool::new(&binary("etcdctl"), &member.endpoint()).expect(&[
+        "user",
+        "add",
+        "a",
+        "--no-password",
+    ]);
+    let change = AuthUserChangePasswordRequest {
+        name: "a".into(),
+        password: "p".into(),
+        ..Default::default()
+    };
+    assert_refused(
+        client(&member.endpoint()).user_change_password(change).await,
+        &RpcError::NoPasswordUser,
+    );
+}

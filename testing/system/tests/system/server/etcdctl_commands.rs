@@ -196,3 +196,18 @@ fn compaction(tool: &Tool) {
     );
     assert_eq!(watch.wait(TIMEOUT).code(), Some(5));
 }
+
+#[test]
+fn a_command_that_cannot_do_what_it_is_asked_fails() {
+    let member = Member::start(&server_binary(), &[]);
+    let etcdctl = retcd_testkit::fixture::etcdctl(&member.endpoint());
+    for line in [
+        "snapshot svae db",
+        "help membre",
+        "defrag m2:2379",
+        "endpoint health m2:2379",
+        "lease keep-alive 1",
+    ] {
+        assert_ne!(etcdctl.run(&line.split(' ').collect::<Vec<_>>()).code, 0, "{line}");
+    }
+}
