@@ -285,7 +285,7 @@ pub mod stamp {
     )]
     #[repr(i32)]
     pub enum Kind {
-        /// The author is unknown.
+        /// The author is unknown, or the caller may not write the key.
         Unknown = 0,
         /// An authenticated user.
         User = 1,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use retcd_api::error::RpcError;
+use retcd_api::etcdserverpb::DeleteRangeRequest;
 use retcd_api::retcdpb as pb;
 use retcd_client::prefix_range;
 use retcd_http_server::grpc::Metadata;
@@ -64,9 +65,12 @@ pub(super) async fn history(
     let request: pb::HistoryRequest = decode(message)?;
     let read = Action::Read { key: &request.key, range_end: b"" };
     let (caller, meters) = admit_read(&services.calls, metadata, read).await?;
+    let shows_authors = may_write(services, caller.as_ref(), request.key.clone(), Bytes::new());
     let reader = services.reader.clone();
-    let history = services.node.disk_reads.run_in_time(move || reader.history(&request)).await?;
+    let mut history =
+        services.node.disk_reads.run_in_time(move || reader.history(&request)).await?;
     guard::check_auth_revision(&services.calls, caller.as_ref())?;
+    history.stamps.iter_mut().filter(|_| !shows_authors).for_each(hide_author);
     Ok(meters.counted(&services.calls, answer(services, &history)))
 }
 
@@ -80,7 +84,14 @@ pub(super) async fn locks(
     let read = move |reader: &Reader| reader.locks(&request);
     let locks = services.large_answers.run(&services.reader, true, read).await?;
     guard::check_auth_revision(&services.calls, caller.as_ref())?;
-    let locks = locks.map_err(|error| services.node.failures.read_error(error))?;
+    let mut locks = locks.map_err(|error| services.node.failures.read_error(error))?;
+    for lock in &mut locks.locks {
+        // The stamps are those of different keys in the queue.
+        let (key, range_end) = prefix_range([&lock.name[..], b"/"].concat());
+        if !may_write(services, caller.as_ref(), key.into(), range_end.into()) {
+            lock.holder.iter_mut().chain(&mut lock.since).for_each(hide_author);
+        }
+    }
     Ok(meters.counted(&services.calls, answer(services, &locks)))
 }
 
@@ -126,6 +137,19 @@ pub(super) async fn redundancy(
         response.voters = member_states::voters(&redundancy);
     }
     Ok(answer(services, &response))
+}
+
+/// Only those who may write keys learn the names and addresses of their other writers.
+fn may_write(services: &Services, caller: Option<&Identity>, key: Bytes, range_end: Bytes) -> bool {
+    let write = DeleteRangeRequest { key, range_end, prev_kv: false };
+    services.reader.permit(caller, Action::DeleteRange(&write)).is_ok()
+}
+
+fn hide_author(stamp: &mut pb::Stamp) {
+    if stamp.kind() != pb::stamp::Kind::LeaseExpiry {
+        *stamp =
+            pb::Stamp { revision: stamp.revision, time_ms: stamp.time_ms, ..Default::default() };
+    }
 }
 
 async fn admit_prefix(

@@ -1,7 +1,7 @@
 //! "Who deleted this key, and when" has the same answer on every member, however it got its data.
 
-use retcd_testkit::fixture::{enable_auth, etcdctl_of};
-use retcd_testkit::{Cluster, Plan, skip};
+use retcd_testkit::fixture::{enable_auth, etcdctl, etcdctl_of};
+use retcd_testkit::{Cluster, Member, Plan, server_binary, skip};
 
 use crate::fixture::is_ours;
 
@@ -50,5 +50,24 @@ async fn every_member_tells_who_deleted_a_key() {
                 ci.run(&["history", "ci/key"]).stdout == history.as_bytes()
             })
             .await;
+    }
+}
+
+#[test]
+fn only_those_who_may_write_a_key_see_its_authors() {
+    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let (root, ci) = enable_auth(&etcdctl(&member.endpoint()));
+    root.expect(&["role", "grant-permission", "ci", "read", "public/", "--prefix"]);
+    let lease = root.expect(&["lease", "grant", "600"]);
+    let lease = lease.split(' ').nth(1).unwrap();
+    for (prefix, is_shown) in [("ci/", true), ("public/", false)] {
+        let key = format!("{prefix}lock/{}", lease.trim_start_matches('0'));
+        root.expect(&["put", &key, "", "--lease", lease]);
+        for command in [["history", &key], ["locks", prefix]] {
+            assert!(root.expect(&command).contains("root"));
+            let shown = ci.expect(&command);
+            assert_eq!(shown.contains("root"), is_shown, "{shown}");
+        }
+        assert!(ci.expect(&["history", &key]).contains(" at 20"), "every reader sees the time");
     }
 }
