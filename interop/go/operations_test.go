@@ -106,3 +106,38 @@ func TestAuth(t *testing.T) {
 	_, err = client.Get(ctx, "public/k")
 	must(t, err)
 }
+
+func TestWatchReportsALostPermission(t *testing.T) {
+	s := startServer(t)
+	root, ctx := s.dial(t), withTimeout(t)
+	_, err := root.RoleAdd(ctx, "reader")
+	must(t, err)
+	for _, key := range []string{"lost", "kept"} {
+		_, err = root.RoleGrantPermission(ctx, "reader", key, "", clientv3.PermissionType(clientv3.PermRead))
+		must(t, err)
+	}
+	for user, role := range map[string]string{"root": "root", "ann": "reader"} {
+		_, err = root.UserAdd(ctx, user, "secret")
+		must(t, err)
+		_, err = root.UserGrantRole(ctx, user, role)
+		must(t, err)
+	}
+	_, err = root.AuthEnable(ctx)
+	must(t, err)
+	root = s.dial(t, func(c *clientv3.Config) { c.Username, c.Password = "root", "secret" })
+	ann := s.dial(t, func(c *clientv3.Config) { c.Username, c.Password = "ann", "secret" })
+	lost, kept := ann.Watch(ctx, "lost"), ann.Watch(ctx, "kept")
+
+	_, err = root.RoleRevokePermission(ctx, "reader", "lost", "")
+	must(t, err)
+	_, err = root.Txn(ctx).Then(clientv3.OpPut("lost", "v"), clientv3.OpPut("kept", "v")).Commit()
+	must(t, err)
+	response := <-lost
+	equal(t, "an error and no event", response.Err() != nil && len(response.Events) == 0, true)
+	equal(t, "events of the permitted watch", len((<-kept).Events), 1)
+
+	_, err = root.UserDelete(ctx, "ann")
+	must(t, err)
+	response = <-kept
+	equal(t, "an error for a deleted user", response.Err() != nil, true)
+}

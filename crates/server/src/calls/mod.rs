@@ -6,6 +6,7 @@
 //! | before | requests that etcd members would apply differently | [`mixed_cluster`] |
 //! | before and after | limits of users and prefixes | [`metering`] |
 //! | during | the encoded response | [`answer`], [`large_answers`], [`header`] |
+//! | during | changed rights of an open stream | [`stream_access`] |
 //! | after | audit log, client load, warnings | [`logged_calls`], [`attribution`], [`slow_calls`] |
 
 mod answer;
@@ -19,7 +20,9 @@ pub(crate) mod logged_calls;
 pub(crate) mod metering;
 pub(crate) mod mixed_cluster;
 pub(crate) mod slow_calls;
+mod stream_access;
 
 pub(crate) use answer::{Answer, decode};
 pub(crate) use context::CallContext;
 pub(crate) use header::HeaderKind;
+pub(crate) use stream_access::StreamAccess;

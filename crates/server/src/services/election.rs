@@ -1,10 +1,10 @@
 //! The election service: the first key of a [lock queue](retcd_lock_queue) leads, with a value that the leader may change.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request as Op;
@@ -24,7 +24,7 @@ use super::kv::{self, encoded, read_action};
 use super::lock_queue::{self, lease_or_new, without_code};
 use super::watch::Subscription;
 use crate::calls::metering::{Throttle, admit_read};
-use crate::calls::{Answer, HeaderKind, decode, guard};
+use crate::calls::{Answer, HeaderKind, StreamAccess, decode, guard};
 
 pub(super) async fn campaign(
     services: &Services,
@@ -146,13 +146,14 @@ pub(super) struct Observe {
     state: State,
     /// The author whose throughput limits may delay `output`.
     author: Vec<u8>,
+    access: Option<StreamAccess>,
     throttle: Throttle,
     output: BytesMut,
 }
 
 enum State {
     /// Waits for the read barrier and for authorization.
-    Waiting(Pin<Box<dyn Future<Output = Result<Vec<u8>, RpcError>> + Send>>),
+    Waiting(BoxFuture<'static, Result<(Vec<u8>, StreamAccess), RpcError>>),
     /// Reads the current leader.
     Reading,
     Watching {
@@ -163,15 +164,17 @@ enum State {
     Done,
 }
 
-/// Authorizes the stream once at its start, like a watch. Returns its author.
+/// Authorizes the stream at its start. Returns its author, and the access to check later.
 async fn authorize_observe(
     services: Arc<Services>,
     metadata: Metadata,
     first: pb::RangeRequest,
-) -> Result<Vec<u8>, RpcError> {
+) -> Result<(Vec<u8>, StreamAccess), RpcError> {
     services.node.reads.read_barrier().await?;
-    let caller = guard::authorize(&services.calls, &metadata, read_action(&first)).await?;
-    Ok(guard::author(metadata.origin.as_deref(), caller.as_ref()).name.to_vec())
+    let (caller, access) =
+        StreamAccess::authorize(&services.calls, &metadata.credentials(), read_action(&first))
+            .await?;
+    Ok((guard::author(metadata.origin.as_deref(), caller.as_ref()).name.to_vec(), access))
 }
 
 impl Observe {
@@ -191,6 +194,7 @@ impl Observe {
             last_sent: None,
             state: State::Waiting(authorized),
             author: Vec::new(),
+            access: None,
             throttle: Throttle::default(),
             output: BytesMut::new(),
         })
@@ -204,7 +208,8 @@ impl Observe {
     ) -> Poll<Result<(), RpcError>> {
         match &mut self.state {
             State::Waiting(authorized) => {
-                self.author = ready!(authorized.as_mut().poll(context))?;
+                let (author, access) = ready!(authorized.as_mut().poll(context))?;
+                (self.author, self.access) = (author, Some(access));
                 self.state = State::Reading;
             }
             State::Reading => self.read_leader(output)?,
@@ -298,9 +303,21 @@ impl MessageStream for Observe {
                 State::Done => return Poll::Ready(None),
                 state => self.state = state,
             }
-            if let Err(error) = ready!(self.step(context, &mut output)) {
-                self.state = State::Failed(error);
+            match self.step(context, &mut output) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(error)) => self.state = State::Failed(error),
+                Poll::Pending => break,
             }
+        }
+        if let Some(access) = &mut self.access
+            && let Err(error) =
+                access.check(&self.services.calls, [read_action(&self.queue.first())])
+        {
+            (self.state, self.access) = (State::Done, None);
+            return Poll::Ready(Some(Err(without_code(error))));
+        }
+        if output.is_empty() {
+            return Poll::Pending;
         }
         let subject = (&*self.author, &**self.queue.prefix());
         if self

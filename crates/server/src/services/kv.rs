@@ -24,7 +24,7 @@ use retcd_state_machine::{Reader, Response, check};
 use super::Services;
 use crate::calls::large_answers::counted;
 use crate::calls::metering::{self, Demand, ResponseMeters, admit_read};
-use crate::calls::{Answer, HeaderKind, decode, growth, guard, mixed_cluster};
+use crate::calls::{Answer, HeaderKind, StreamAccess, decode, growth, guard, mixed_cluster};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
 
@@ -241,13 +241,13 @@ pub(super) struct RangeStream {
 enum State {
     /// Waits for the read barrier, if the request is linearizable, and for authorization.
     Waiting(pb::RangeRequest, Authorization),
-    Reading(Chunks, Admitted),
+    Reading(pb::RangeRequest, Chunks, Admitted),
     Done,
 }
 
 /// The body of each chunk, and with the last one the revision for its header.
 type Chunks = BoxStream<'static, Result<(Bytes, Option<i64>), RpcError>>;
-type Admitted = (Option<Identity>, ResponseMeters);
+type Admitted = (Option<Identity>, ResponseMeters, StreamAccess);
 type Authorization = std::pin::Pin<Box<dyn Future<Output = Result<Admitted, RpcError>> + Send>>;
 
 /// Waits until the stream may read. Returns its user.
@@ -260,7 +260,11 @@ async fn authorize_stream(
         services.node.reads.read_barrier().await?;
     }
     guard::wait_for_index(&services.calls).await?;
-    admit_read(&services.calls, &metadata, read_action(&request)).await
+    let (calls, read) = (&services.calls, read_action(&request));
+    let (caller, access) = StreamAccess::authorize(calls, &metadata.credentials(), read).await?;
+    let demand = Demand::new(&metadata, caller.as_ref(), Some(read), Call::Read);
+    let meters = metering::admit(calls, demand).await?;
+    Ok((caller, meters, access))
 }
 
 /// The chunks of a range. Each waits for its memory, and is then read as a disk job.
@@ -336,14 +340,20 @@ impl MessageStream for RangeStream {
                     let result = std::task::ready!(authorization.as_mut().poll(context))
                         .and_then(|caller| Ok((chunks(&self.services, request)?, caller)));
                     match result {
-                        Ok((stream, caller)) => self.state = State::Reading(stream, caller),
+                        Ok((stream, caller)) => {
+                            self.state = State::Reading(std::mem::take(request), stream, caller);
+                        }
                         Err(error) => {
                             self.state = State::Done;
                             return Poll::Ready(Some(Err(error)));
                         }
                     }
                 }
-                State::Reading(stream, (caller, meters)) => {
+                State::Reading(request, stream, (caller, meters, access)) => {
+                    if let Err(error) = access.check(&self.services.calls, [read_action(request)]) {
+                        self.state = State::Done;
+                        return Poll::Ready(Some(Err(error)));
+                    }
                     let next = match std::task::ready!(stream.poll_next_unpin(context)) {
                         None => {
                             let caller = caller.take();

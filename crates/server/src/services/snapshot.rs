@@ -19,7 +19,7 @@ use retcd_state_machine::auth::Action;
 use retcd_storage_thread::{Destination, Export};
 
 use super::Services;
-use crate::calls::{decode, guard};
+use crate::calls::{CallContext, StreamAccess, decode};
 
 /// Bytes of the file in one message.
 const BLOB_BYTES: usize = 32 << 10;
@@ -27,10 +27,14 @@ const BLOB_BYTES: usize = 32 << 10;
 /// The response stream.
 pub(super) struct Snapshot {
     stage: Stage,
+    /// Set once the call is authorized.
+    access: Option<(StreamAccess, Arc<CallContext>)>,
 }
 
+type Opened = (Box<Sending>, (StreamAccess, Arc<CallContext>));
+
 enum Stage {
-    Opening(Pin<Box<dyn Future<Output = Result<Box<Sending>, RpcError>> + Send>>),
+    Opening(Pin<Box<dyn Future<Output = Result<Opened, RpcError>> + Send>>),
     Sending(Box<Sending>),
     Done,
 }
@@ -44,7 +48,8 @@ impl Snapshot {
         let pb::SnapshotRequest {} = decode(message)?;
         let (services, credentials) = (services.clone(), metadata.credentials());
         let opening = async move {
-            guard::authorize_with(&services.calls, &credentials, Action::Administer).await?;
+            let (_, access) =
+                StreamAccess::authorize(&services.calls, &credentials, Action::Administer).await?;
             let export = services.node.database.exporter().for_client(Destination::Client).await?;
             if services.encryption.is_on() {
                 tracing::warn!(
@@ -61,9 +66,9 @@ impl Snapshot {
                 );
             }
             let header = services.header_message(services.reader.revision());
-            Ok(Sending::start(header, export))
+            Ok((Sending::start(header, export), (access, services.calls.clone())))
         };
-        Ok(Snapshot { stage: Stage::Opening(Box::pin(opening)) })
+        Ok(Snapshot { stage: Stage::Opening(Box::pin(opening)), access: None })
     }
 }
 
@@ -75,13 +80,21 @@ impl MessageStream for Snapshot {
         loop {
             let result = match &mut self.stage {
                 Stage::Opening(opening) => match ready!(opening.as_mut().poll(context)) {
-                    Ok(sending) => {
-                        self.stage = Stage::Sending(sending);
+                    Ok((sending, access)) => {
+                        (self.stage, self.access) = (Stage::Sending(sending), Some(access));
                         continue;
                     }
                     Err(error) => Err(error),
                 },
-                Stage::Sending(sending) => ready!(sending.poll_messages(context)),
+                Stage::Sending(sending) => {
+                    let check = |(access, calls): &mut (StreamAccess, Arc<CallContext>)| {
+                        access.check(calls, [Action::Administer])
+                    };
+                    match self.access.as_mut().map(check) {
+                        Some(Err(error)) => Err(error),
+                        Some(Ok(())) | None => ready!(sending.poll_messages(context)),
+                    }
+                }
                 Stage::Done => return Poll::Ready(None),
             };
             if !matches!(&self.stage, Stage::Sending(sending) if sending.bytes_left > 0)
@@ -200,6 +213,7 @@ mod tests {
             sender,
             Snapshot {
                 stage: Stage::Sending(Sending::start(pb::ResponseHeader::default(), export)),
+                access: None,
             },
         )
     }

@@ -6,7 +6,7 @@
 //! When the buffer is full, the hub stops delivering to this stream, and [`run_hub`] lets it catch up later.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -27,7 +27,7 @@ use super::Services;
 use super::watch_counts::{WatchCounts, first_key};
 use super::watch_history::HubHistory;
 use super::watch_throttle::WatchThrottle;
-use crate::calls::{decode, guard, logged_calls};
+use crate::calls::{StreamAccess, decode, guard, logged_calls};
 use crate::node::{DiskReads, Node, ThreadState};
 
 /// Limit of a stream's unread output, beyond which the hub stops delivering to it.
@@ -38,6 +38,9 @@ const OUTPUT_BYTES_MAX: usize = 64 << 10;
 const CATCH_UP_BUDGET: usize = 2000;
 /// A client that reads nothing for this long loses its stream, if other watchers need the memory.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+const ACCESS_ENDED: &str =
+    "etcdserver: permission denied: the login or the permissions of this watch stream have changed";
 
 thread_local! {
     static HUB: RefCell<Option<Box<LocalHub>>> = const { RefCell::new(None) };
@@ -62,8 +65,10 @@ pub(crate) struct LocalHub {
     is_stopping: bool,
     /// See [`sweep`].
     lacks_space: bool,
-    /// Streams that were closed to free their buffers, until their calls end.
-    evicted: BTreeSet<StreamId>,
+    /// Streams that this member has closed, with the reason, until their calls end.
+    evicted: BTreeMap<StreamId, &'static str>,
+    /// The member's metadata version when all streams were last woken to check their access.
+    metadata_version: u64,
     next_stall_check: Duration,
     progress_interval: Duration,
 }
@@ -107,7 +112,8 @@ impl LocalHub {
             held_bytes: 0,
             is_stopping: false,
             lacks_space: false,
-            evicted: BTreeSet::new(),
+            evicted: BTreeMap::new(),
+            metadata_version: 0,
             next_stall_check: Duration::ZERO,
             progress_interval: services.config.watch_progress_notify_interval,
         };
@@ -161,10 +167,10 @@ impl LocalHub {
             let mut stalled = self.hub.stalled_streams().into_iter();
             let is_short = self.store.node.local.account().plan().is_short;
             while let Some(id) = stalled.next().filter(|_| is_short || self.hub.is_starved()) {
-                self.counts.close(&self.hub, id);
-                self.hub.close_stream(id);
-                self.evicted.insert(id);
-                self.wakers.remove(&id).into_iter().for_each(Waker::wake);
+                self.evict(
+                    id,
+                    "etcdserver: the watch stream was not read, and its memory is needed",
+                );
             }
             let streams = self.evicted.len() - before;
             if streams > 0 {
@@ -174,8 +180,16 @@ impl LocalHub {
         self.notify_if_behind();
     }
 
+    /// Drops the watchers and the unread output of a stream, which then ends with `Unavailable`.
+    /// Clients resume their watches after the last event that they have read.
+    fn evict(&mut self, id: StreamId, reason: &'static str) {
+        self.counts.close(&self.hub, id);
+        self.hub.close_stream(id);
+        self.evicted.insert(id, reason);
+        self.wakers.remove(&id).into_iter().for_each(Waker::wake);
+    }
+
     fn request(&mut self, id: StreamId, request: WatchRequest) {
-        self.advance();
         let result = self.hub.request(id, request, &self.store);
         self.store.or_fail(result);
         self.notify_if_behind();
@@ -226,10 +240,8 @@ impl LocalHub {
             if self.lacks_space {
                 return Some(Err(guard::no_entries()));
             }
-            if self.evicted.contains(&id) {
-                // `Unavailable` makes clients resume after the last event that they have read.
-                let text = "etcdserver: the watch stream was not read, and its memory is needed";
-                return Some(Err(RpcError::other(Code::Unavailable, text)));
+            if let Some(reason) = self.evicted.get(&id) {
+                return Some(Err(RpcError::other(Code::Unavailable, *reason)));
             }
             return self.is_stopping.then_some(Err(RpcError::Stopped));
         };
@@ -323,7 +335,8 @@ pub(crate) fn end_streams() {
     });
 }
 
-/// Periodic work: limits the buffers, publishes the counters, and recounts the watches for a new limit table.
+/// Periodic work: limits the buffers, publishes the counters, recounts the watches for a new limit
+/// table, and lets idle streams check their access.
 ///
 /// Ends this thread's streams while this follower drops entries because its disk is full. An etcd
 /// member exits then, so all its watches move, not only those that require a leader.
@@ -334,7 +347,8 @@ pub(crate) fn sweep(lacks_space: bool) {
         local.limit_buffers();
         local.publish_counters();
         local.lacks_space = lacks_space;
-        if lacks_space {
+        let version = local.store.reader.metadata_version();
+        if std::mem::replace(&mut local.metadata_version, version) != version || lacks_space {
             local.wake_all();
         }
     });
@@ -457,6 +471,8 @@ pub(super) struct Stream {
     requests: Requests,
     /// The create request that is being authorized.
     authorization: Option<Authorization>,
+    /// That of the first watcher. All have the same credentials.
+    access: Option<StreamAccess>,
     /// No more requests are read, after the last or an invalid one. Events are still sent.
     is_half_closed: bool,
     throttle: WatchThrottle,
@@ -467,17 +483,17 @@ struct Authorization {
     result: Pin<Box<dyn Future<Output = Authorized> + Send>>,
 }
 
-/// The user, if there is one.
-type Authorized = Result<Option<Identity>, RpcError>;
+/// The user, if there is one, and the access to check later.
+type Authorized = Result<(Option<Identity>, StreamAccess), RpcError>;
 
-/// Checks that the client may read the watched range. This is checked once, when the watcher is created.
+/// Checks that the client may read the watched range.
 async fn authorize_watch(
     services: Arc<Services>,
     credentials: Credentials,
     create: WatchCreateRequest,
 ) -> Authorized {
     let action = Action::Read { key: first_key(&create), range_end: &create.range_end };
-    guard::authorize_with(&services.calls, &credentials, action).await
+    StreamAccess::authorize(&services.calls, &credentials, action).await
 }
 
 impl Stream {
@@ -488,6 +504,7 @@ impl Stream {
             in_hub: HubStream::open(),
             requests,
             authorization: None,
+            access: None,
             is_half_closed: false,
             throttle: WatchThrottle::default(),
         }
@@ -499,13 +516,17 @@ impl Stream {
             // A negative start revision is refused without authorization.
             Some(RequestUnion::CreateRequest(create)) if create.start_revision >= 0 => {
                 if !self.services.reader.auth_is_enabled() {
-                    return self.create(local, &create, Ok(None));
+                    let access = StreamAccess::unauthenticated(&self.metadata.credentials());
+                    return self.create(local, &create, Ok((None, access)));
                 }
                 let (services, credentials) = (self.services.clone(), self.metadata.credentials());
                 let result = Box::pin(authorize_watch(services, credentials, create.clone()));
                 self.authorization = Some(Authorization { create, result });
             }
             request_union => {
+                // The unread events of a cancelled watcher are still sent, and not checked again.
+                local.advance();
+                self.check_access(local);
                 if let Some(RequestUnion::CancelRequest(cancel)) = &request_union {
                     local.counts.cancel(&local.hub, self.in_hub.0, cancel.watch_id);
                 }
@@ -514,8 +535,23 @@ impl Stream {
         }
     }
 
-    fn create(&self, local: &mut LocalHub, create: &WatchCreateRequest, caller: Authorized) {
-        let created = caller.and_then(|caller| {
+    /// Ends the stream if its user has lost the right to any of its watchers.
+    ///
+    /// Go's client would close the channel of a cancelled watcher without an error. After the end
+    /// of the stream it creates all watchers again, and reports those that are refused.
+    fn check_access(&mut self, local: &mut LocalHub) {
+        let Some(access) = &mut self.access else { return };
+        let ranges = local.hub.watched_ranges(self.in_hub.0, None);
+        let reads = ranges.map(|(key, range_end)| Action::Read { key, range_end });
+        if access.check(&self.services.calls, reads).is_err() {
+            self.access = None;
+            local.evict(self.in_hub.0, ACCESS_ENDED);
+        }
+    }
+
+    fn create(&mut self, local: &mut LocalHub, create: &WatchCreateRequest, caller: Authorized) {
+        let created = caller.and_then(|(caller, access)| {
+            self.access.get_or_insert(access);
             let author = guard::author(self.metadata.origin.as_deref(), caller.as_ref());
             local.create(self.in_hub.0, create, author.name)
         });
@@ -572,6 +608,7 @@ impl MessageStream for Stream {
                     self.is_half_closed = true;
                     return Poll::Ready(Some(Err(error)));
                 }
+                self.check_access(local);
                 let id = self.in_hub.0;
                 let author =
                     if self.services.reader.has_limits() { local.counts.author(id) } else { &[] };
@@ -598,7 +635,8 @@ impl MessageStream for Stream {
 
     fn poll_ending(&mut self, context: &mut Context<'_>) -> Poll<()> {
         LocalHub::with(|local| {
-            if local.lacks_space || local.evicted.contains(&self.in_hub.0) {
+            self.check_access(local);
+            if local.lacks_space || local.evicted.contains_key(&self.in_hub.0) {
                 return Poll::Ready(());
             }
             local.wakers.insert(self.in_hub.0, context.waker().clone());

@@ -70,8 +70,8 @@ impl WatchCounts {
 
     fn count(&self, hub: &Hub, stream: StreamId, only: Option<i64>, change: i64) {
         if let Some(author) = self.authors.get(&stream).filter(|_| !self.table.is_empty()) {
-            hub.watched_keys(stream, only)
-                .for_each(|key| self.table.count_watch(author, key, change));
+            hub.watched_ranges(stream, only)
+                .for_each(|(key, _)| self.table.count_watch(author, key, change));
         }
     }
 }

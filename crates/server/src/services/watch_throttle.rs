@@ -73,8 +73,8 @@ impl WatchThrottle {
 /// The first key of the watch that a response belongs to; `None` if it has no events.
 fn metered_key(hub: &Hub, stream: StreamId, message: &[u8]) -> Option<Vec<u8>> {
     let outline = Outline::decode(message).ok().filter(|it| !it.events.is_empty())?;
-    match hub.watched_keys(stream, Some(outline.watch_id)).next() {
-        Some(key) => Some(key.to_vec()),
+    match hub.watched_ranges(stream, Some(outline.watch_id)).next() {
+        Some((key, _)) => Some(key.to_vec()),
         // The watch is already cancelled: use the key of the last event.
         None => Some(WatchResponse::decode(message).ok()?.events.pop()?.kv?.key.to_vec()),
     }

@@ -122,8 +122,8 @@ impl Interests {
     }
 
     /// The first key of an interest's range.
-    pub(super) fn start(&self, interest: u32) -> &[u8] {
-        &self.by_id[interest].range.start
+    pub(super) fn range(&self, interest: u32) -> &KeyRange {
+        &self.by_id[interest].range
     }
 
     /// Visits the interests that cover a key.

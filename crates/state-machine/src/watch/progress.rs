@@ -63,7 +63,7 @@ impl Hub {
         for &watcher in watchers.values() {
             let Watcher { progress_notify, interest, .. } = self.watchers[watcher];
             if progress_notify {
-                self.prompts.add(watcher, self.interests.start(interest));
+                self.prompts.add(watcher, &self.interests.range(interest).start);
             }
         }
         if !watchers.is_empty() && watchers.values().all(|watcher| self.is_up_to_date(*watcher)) {

@@ -61,12 +61,16 @@ impl Hub {
         self.put_control(index, history.current_revision(), history, response);
     }
 
-    /// The first keys of the ranges that a stream watches: by all its watchers, or by the one with this id.
-    pub fn watched_keys(&self, stream: StreamId, only: Option<i64>) -> impl Iterator<Item = &[u8]> {
+    /// The key and the range end that a stream watches: by all its watchers, or by the one with this id.
+    pub fn watched_ranges(
+        &self,
+        stream: StreamId,
+        only: Option<i64>,
+    ) -> impl Iterator<Item = (&[u8], &[u8])> {
         let ids = only.unwrap_or(i64::MIN)..=only.unwrap_or(i64::MAX);
         let watchers = self.find(stream).map(|stream| self.streams[stream].watchers.range(ids));
         let interests = watchers.into_iter().flatten().map(|(_, at)| self.watchers[*at].interest);
-        interests.map(|interest| self.interests.start(interest))
+        interests.map(|it| self.interests.range(it)).map(|range| (&*range.start, range.range_end()))
     }
 
     pub fn watcher_count(&self, stream: StreamId) -> usize {

@@ -32,6 +32,15 @@ impl KeyRange {
         };
         Some(KeyRange { start: start.into(), end })
     }
+
+    /// The end as a request has it.
+    pub(super) fn range_end(&self) -> &[u8] {
+        match &self.end {
+            End::Single => b"",
+            End::Before(end) => end,
+            End::Unbounded => b"\0",
+        }
+    }
 }
 
 /// What makes the events of two watchers on the same keys differ.
