@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::pin::Pin;
 use std::time::Duration;
@@ -192,7 +193,8 @@ pub(crate) async fn load(
         return Ok(Replay::of_loaded(receiver.end()?.1, path, disk_keys)?);
     }
     let to = &path.with_file_name("copy");
-    let file = File::options().read(true).write(true).create(true).truncate(true).open(to);
+    let file =
+        File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(to);
     let mut file = ScratchFile::new(file.map_err(Error::io("create", to))?, disk_keys);
     // It needs no name, and so is not left behind.
     std::fs::remove_file(to).map_err(Error::io("remove", to))?;

@@ -4,6 +4,7 @@ mod bucket;
 mod cause;
 mod checksum;
 mod connection;
+mod privacy;
 pub(crate) mod profile;
 
 use std::collections::BTreeMap;
@@ -181,10 +182,27 @@ impl Store {
     /// Writes an object, durably.
     pub(crate) async fn put(&self, name: &str, content: impl Into<Bytes>) -> Result<(), Error> {
         let (path, content) = (&self.path(name).await?, &content.into());
+        self.in_directory(privacy::prepare, name).await?;
         let put = self
             .connection
             .request(|objects| async move { objects.put(path, content.clone().into()).await });
-        put.await.map(drop).map_err(self.error("write", name))
+        put.await.map_err(self.error("write", name))?;
+        self.in_directory(privacy::finish, name).await
+    }
+
+    /// Runs a step of a write that only a directory needs.
+    async fn in_directory(
+        &self,
+        step: fn(&std::path::Path, &str) -> std::io::Result<()>,
+        name: &str,
+    ) -> Result<(), Error> {
+        if !self.is_directory() {
+            return Ok(());
+        }
+        let (location, object) = (self.location.clone(), name.to_owned());
+        let done = tokio::task::spawn_blocking(move || step(location.as_ref(), &object)).await;
+        let done = done.unwrap_or_else(|error| Err(error.into()));
+        done.map_err(Error::io("write", &std::path::Path::new(&self.location).join(name)))
     }
 
     /// Reads an object; `None` if it is not there any more.

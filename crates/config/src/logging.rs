@@ -20,6 +20,7 @@ use std::error::Error as StdError;
 use std::fmt::{self, Write as _};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -262,9 +263,11 @@ impl Sink {
         Ok(match output {
             Output::Stderr => Self::Stderr,
             Output::Stdout => Self::Stdout,
-            Output::File(path) => Self::File(
-                OpenOptions::new().create(true).append(true).open(path).map_err(failed(path))?,
-            ),
+            // Lines about slow requests name keys.
+            Output::File(path) => {
+                let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
+                Self::File(file.map_err(failed(path))?)
+            }
             Output::Rotated(path, rotation) => Self::Rotated(Box::new(
                 RotatedFile::open(path, rotation.clone()).map_err(failed(path))?,
             )),

@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
 use retcd_bbolt::{Database, Writer};
@@ -63,7 +63,8 @@ fn keep_access(old: &File, new: &File) -> io::Result<()> {
 
 fn copy(old: &File, new: &Path, change: Option<MetaChange<'_>>) -> Result<u64, Error> {
     let database = Database::open(old.try_clone().map_err(Error::io("open", new))?)?;
-    let file = File::create(new).map_err(Error::io("create", new))?;
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(new);
+    let file = file.map_err(Error::io("create", new))?;
     keep_access(old, &file).map_err(Error::io("set the owner of", new))?;
     let mut writer = Writer::new(file, database.page_size())?;
     let mut buckets = database.buckets();

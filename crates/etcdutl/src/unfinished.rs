@@ -60,7 +60,9 @@ pub(crate) struct Scratch {
 impl Scratch {
     pub(crate) fn make() -> Result<Self, Failure> {
         let failed = |error| Failure::error(&format!("$TMPDIR: {error}"));
-        let dir = TempDir::with_prefix(SCRATCH_PREFIX).map_err(failed)?;
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+        let dir = tempfile::Builder::new().prefix(SCRATCH_PREFIX).permissions(private).tempdir();
+        let dir = dir.map_err(failed)?;
         let on_signal = remove_on_signal(vec![dir.path().to_owned()])?;
         let lock = File::open(dir.path()).map_err(failed)?;
         // Without locks, no directory can be locked for its removal either.

@@ -404,7 +404,9 @@ pub(crate) fn sync_dir(path: &Path) -> Result<(), Error> {
 pub fn write_durably(path: &Path, content: &[u8]) -> Result<(), Error> {
     let write = || {
         let temporary = path.with_extension("tmp");
-        let mut file = File::create(&temporary)?;
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(FILE_MODE);
+        let mut file = options.open(&temporary)?;
         file.write_all(content)?;
         file.sync_all()?;
         std::fs::rename(&temporary, path)?;

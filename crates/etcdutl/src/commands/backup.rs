@@ -42,7 +42,7 @@ pub(super) const INIT: Command = Command {
 /// The flags `--backup-key-file` and `--allow-unencrypted`.
 pub(super) fn keys(invocation: &Invocation) -> Result<Option<Keys>, Failure> {
     let path = invocation.flags.text(KEY_FILE.name);
-    if path.is_empty() {
+    if path.is_empty() || path == "none" {
         return Ok(None);
     }
     let keys = Keys::read(path.as_ref()).map_err(|error| Failure::error(&error))?;
