@@ -173,8 +173,8 @@ pub(super) fn check(
             .duration("watch-progress-notify-interval")
             .max(MIN_WATCH_PROGRESS_INTERVAL),
         enable_grpc_gateway: settings.bool("enable-grpc-gateway"),
-        cors: AllowList::new(settings.list("cors")),
-        host_whitelist: AllowList::new(settings.list("host-whitelist")),
+        cors: AllowList::of_origins(settings.list("cors")),
+        host_whitelist: AllowList::of_hosts(settings.list("host-whitelist")),
         enable_pprof: settings.bool("enable-pprof") || settings.text("log-level") == "debug",
         bcrypt_cost,
         auth_token,
@@ -187,7 +187,7 @@ pub(super) fn check(
         tracing,
         warning_apply_duration: settings.duration("warning-apply-duration"),
         warning_unary_request_duration: settings.duration("warning-unary-request-duration"),
-        backup: backup(&settings),
+        backup: backup(&settings)?,
         auto_disarm_after: Some(settings.duration("auto-disarm-after"))
             .filter(|after| !after.is_zero()),
         self_heal: settings.bool("self-heal"),
@@ -294,15 +294,23 @@ fn memory_limit_bytes(settings: &Settings) -> Result<u64, Error> {
     }
 }
 
-fn backup(settings: &Settings) -> Option<Backup> {
-    let text = |name| Some(settings.text(name)).filter(|text| !text.is_empty());
-    Some(Backup {
-        location: text("backup-url")?,
-        key_file: text("backup-key-file").map(Into::into),
+fn backup(settings: &Settings) -> Result<Option<Backup>, Error> {
+    let text = |name: &str| Some(settings.text(name)).filter(|text| !text.is_empty());
+    let Some(location) = text("backup-url") else { return Ok(None) };
+    let key_file = text("backup-key-file");
+    // The data key is no substitute: it is lost with the host.
+    if key_file.is_none()
+        && ["encryption-key-file", "encryption-key-command"].iter().any(|it| text(it).is_some())
+    {
+        return Err(Error::PlainBackup);
+    }
+    Ok(Some(Backup {
+        location,
+        key_file: key_file.filter(|path| path != "none").map(Into::into),
         copy_interval: settings.duration("backup-copy-interval"),
         max_age: settings.duration("backup-max-age"),
         max_copies: usize::try_from(settings.uint("backup-max-copies")).unwrap_or(usize::MAX),
-    })
+    }))
 }
 
 struct Urls {

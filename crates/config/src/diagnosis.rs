@@ -52,6 +52,8 @@ fn partition(
     is_valid: &dyn Fn(Settings) -> bool,
 ) -> (Vec<&'static str>, Vec<&'static str>) {
     let (mut valid, mut rest) = (Vec::new(), settings.names());
+    // If the backup conflicts with encryption, the key must stay: later checks need it.
+    rest.sort_by_key(|name| *name == "backup-url");
     loop {
         let singles = rest.iter().map(|name| [*name, *name]);
         let pairs = rest.iter().flat_map(|a| rest.iter().map(move |b| [*a, *b]));

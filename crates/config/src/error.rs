@@ -78,9 +78,29 @@ pub enum Error {
     #[error("--{0} and --{1} cannot be used together")]
     Conflict(&'static str, &'static str),
     #[error(
-        "--{0} would be ignored, because a configuration file overrides all flags and variables: set `{0}` in the file"
+        "--{flag} would be ignored, because a configuration file overrides all flags and variables: set `{key}` in the file"
     )]
-    IgnoredSafeguard(&'static str),
+    IgnoredSafeguard { flag: &'static str, key: &'static str },
+    #[error(
+        "`{found}` in the configuration file would be ignored: write it once, in the first document, as `{key}`, where a dot means nesting"
+    )]
+    MisplacedKey { found: String, key: &'static str },
+    #[error(
+        "`{0}` in the configuration file is no security setting that exists: correct or remove it"
+    )]
+    UnknownSecurityKey(String),
+    #[error("{0} would be ignored: the variable is {1}")]
+    MisspelledVariable(String, String),
+    #[error(
+        "--{flag} would have no effect, and clients without a certificate would be served: {reason}"
+    )]
+    UncheckedCertificates { flag: &'static str, reason: String },
+    #[error("--{flag} needs --{ca_flag}, or a certificate of any public CA would be accepted")]
+    NoAuthority { flag: &'static str, ca_flag: &'static str },
+    #[error(
+        "the data directory is encrypted, but the backup would not be: set --backup-key-file to a file with another key, or to `none` for a plain backup"
+    )]
+    PlainBackup,
     #[error("--{0} needs --{1}")]
     Needs(&'static str, &'static str),
     #[error(

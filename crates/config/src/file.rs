@@ -2,12 +2,14 @@
 //!
 //! The types of etcd's file differ from the command line: durations are integers of nanoseconds, lists are
 //! lists, URL lists are comma separated texts, and a dot in [`Flag::file_key`](super::flags::Flag) is nesting.
-//! Keys that no row names are ignored, as in etcd, but not without a warning; keys of older releases count.
+//! Keys that no row names are ignored, as in etcd, with a warning, unless they look like a
+//! [safeguard](super::safeguards). Keys of older releases count.
 
 use std::path::Path;
 
 use super::error::Error;
 use super::flags::{FILE_KEYS_WITHOUT_MEANING, FLAGS, IGNORED, Known, OLD_NAMES};
+use super::safeguards;
 use super::settings::Settings;
 use super::value::ValueType;
 use super::warnings::Warning;
@@ -23,7 +25,7 @@ pub(super) fn read(
     let syntax = |reason| Error::FileSyntax { path: path.to_owned(), reason };
     let root = match yaml::read(bytes).map_err(syntax)? {
         Some(Node::Map(root)) => root,
-        None => return Ok(()),
+        None => Map::default(),
         Some(_) => return Err(syntax("the file is not a mapping".to_owned())),
     };
     for flag in FLAGS.iter().filter(|flag| !flag.file_key.is_empty()) {
@@ -37,7 +39,10 @@ pub(super) fn read(
             errors.extend(set(settings, known, old, node).err());
         }
     }
-    warn_about_unknown(&root, "", settings);
+    check_unknown(&root, "", settings, errors);
+    for document in yaml::later_documents(bytes) {
+        check_ignored("", &document, settings, errors);
+    }
     Ok(())
 }
 
@@ -60,24 +65,53 @@ fn find<'a>(root: &'a Map, key: &str) -> Result<Option<&'a Node>, Error> {
     Ok(section.get(rest))
 }
 
-fn warn_about_unknown(map: &Map, section: &str, settings: &mut Settings) {
+fn check_unknown(map: &Map, section: &str, settings: &mut Settings, errors: &mut Vec<Error>) {
     let keys = || {
         let of_flags = FLAGS.iter().map(|flag| flag.file_key);
         of_flags.chain(FILE_KEYS_WITHOUT_MEANING.iter().copied()).chain(old_keys())
     };
     for (key, node) in map.iter() {
         let path = format!("{section}{}", key.to_ascii_lowercase());
-        if keys().any(|known| known == path) {
+        let inner = format!("{path}.");
+        if !map.get(key).is_some_and(|used| std::ptr::eq(used, node)) {
+            check_ignored(&path, node, settings, errors);
+        }
+        // A dot in a key is no nesting.
+        let is_plain = !key.contains('.');
+        if is_plain && keys().any(|known| known == path) {
             continue;
         }
-        let inner = format!("{path}.");
+        let is_section = is_plain && keys().any(|known| known.starts_with(&inner));
         match node {
-            Node::Map(map) if keys().any(|known| known.starts_with(&inner)) => {
-                warn_about_unknown(map, &inner, settings);
+            Node::Map(map) if is_section => check_unknown(map, &inner, settings, errors),
+            Node::Scalar(_) if is_section => {}
+            _ => {
+                let path = format!("{section}{key}");
+                check_ignored(&path, node, settings, errors);
+                settings.warnings.push(Warning::FileKeyUnknown(path));
             }
-            Node::Scalar(_) if keys().any(|known| known.starts_with(&inner)) => {}
-            _ => settings.warnings.push(Warning::FileKeyUnknown(format!("{section}{key}"))),
         }
+    }
+}
+
+/// Refuses a key that asks for a protection but is not read: it is unknown, in an unknown section
+/// or a later document, or repeated further down.
+fn check_ignored(path: &str, node: &Node, settings: &Settings, errors: &mut Vec<Error>) {
+    let is_off = matches!(node, Node::Scalar(Scalar { text, meaning })
+        if text.is_empty() || matches!(meaning, Meaning::Null | Meaning::Bool(false)));
+    if let Node::Map(map) = node {
+        for (key, node) in map.iter() {
+            check_ignored(format!("{path}.{key}").trim_start_matches('.'), node, settings, errors);
+        }
+    } else if let Some(flag) = safeguards::named_by(path) {
+        let mut ignored = Settings::default();
+        if set(&mut ignored, Known::Flag(flag), path, node).is_err()
+            || safeguards::is_lost(flag, &ignored, settings)
+        {
+            errors.push(Error::MisplacedKey { found: path.to_owned(), key: flag.file_key });
+        }
+    } else if safeguards::is_suspect(path) && !is_off {
+        errors.push(Error::UnknownSecurityKey(path.to_owned()));
     }
 }
 

@@ -20,7 +20,7 @@ pub const USAGE: &str = "Usage:
     Show the flags and what they mean.
 
   etcd --config-file PATH
-    Read the settings from a YAML or JSON file. All other flags and all ETCD_ variables are then ignored.
+    Read the settings from a YAML or JSON file. Other flags and ETCD_ variables are then ignored, or refused if they are security settings or retcd's own.
     Durations are integers of nanoseconds there (10m is 600000000000), heartbeat-interval and
     election-timeout stay milliseconds.
 

@@ -32,6 +32,7 @@ pub mod logging;
 mod member_config;
 mod memory_plan;
 mod protection;
+mod safeguards;
 mod secrets;
 mod security;
 mod settings;

@@ -8,15 +8,12 @@ use retcd_go_format::stray;
 
 use super::check::{self, Origin};
 use super::error::Error;
-use super::flags::{Flag, Known};
+use super::flags::Known;
 use super::member_config::Config;
 use super::settings::{Refusal, Settings};
 use super::value::ValueType;
 use super::warnings::Warning;
-use super::{command_line, environment, file, help, host};
-
-/// Flags that a configuration file must not override silently, because the effect cannot be undone.
-const SAFEGUARDS: [&str; 4] = ["auth-file", "exclusive-dir", "hold-cluster-version", "shadow"];
+use super::{command_line, environment, file, help, host, safeguards};
 
 /// What the program is to do.
 #[derive(Debug)]
@@ -84,16 +81,16 @@ pub(super) fn read(sources: &Sources<'_>, errors: &mut Vec<Error>) -> Result<Rea
         return Ok(Read::Print(help::version()));
     }
     if let Some(path) = file_path(&settings, sources) {
-        let mut ignored = std::mem::take(&mut settings);
-        environment::read(&sources.variables, &BTreeSet::new(), &mut ignored, &mut Vec::new());
+        let (flags, mut variables) = (std::mem::take(&mut settings), Settings::default());
+        let mut of_safeguards = sources.variables.clone();
+        of_safeguards.retain(|name, _| safeguards::spelled_as(name).is_some());
+        environment::read(&of_safeguards, &BTreeSet::new(), &mut variables, errors);
         let bytes = (sources.read_file)(&path)
             .map_err(|source| Error::FileUnreadable { path: path.clone(), source })?;
         file::read(&path, &bytes, &mut settings, errors)?;
-        let lost = SAFEGUARDS.into_iter().filter(|name| {
-            let flag = Flag::named(name);
-            ignored.changes_default(flag) && !settings.changes_default(flag)
-        });
-        errors.extend(lost.map(Error::IgnoredSafeguard));
+        errors.extend(
+            [flags, variables].iter().flat_map(|it| safeguards::beside_file(it, &settings)),
+        );
         settings.warnings.push(Warning::FileLoaded(path));
         return Ok(Read::Settings(settings, Origin::File));
     }

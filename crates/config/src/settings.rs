@@ -148,12 +148,21 @@ impl Settings {
 
     /// Whether a given value differs from the default. An empty text or list counts as the default.
     pub(super) fn changes_default(&self, flag: &Flag) -> bool {
-        match self.given.get(flag.name) {
-            None => false,
-            Some(Value::Text(text)) if text.is_empty() => false,
-            Some(Value::List(list)) if list.is_empty() => false,
-            Some(value) => *value != flag.default_value(),
-        }
+        self.unless_empty(flag).is_some_and(|value| *value != flag.default_value())
+    }
+
+    /// Whether a given value differs from the one that `other` has or defaults to.
+    pub(super) fn contradicts(&self, other: &Settings, flag: &Flag) -> bool {
+        self.unless_empty(flag).is_some_and(|value| *value != other.value(flag.name))
+    }
+
+    fn unless_empty(&self, flag: &Flag) -> Option<&Value> {
+        self.given.get(flag.name).filter(|value| match value {
+            Value::Text(text) => !text.is_empty(),
+            Value::List(list) => !list.is_empty(),
+            Value::Urls(urls) => !urls.is_empty(),
+            Value::Bool(_) | Value::Int(_) | Value::Uint(_) | Value::Duration(_) => true,
+        })
     }
 
     /// Whether the flag was given with a value other than zero.

@@ -72,7 +72,7 @@ pub(super) fn read(settings: &mut Settings) -> Result<(Security, Security), Erro
     ))
 }
 
-/// Checks URLs against certificates: https needs one, and one without https deserves a warning.
+/// Checks URLs against certificates: https needs one, and client certificates need https.
 pub(super) fn check_urls(config: &mut Config) -> Result<(), Error> {
     let (client, peer) = (&config.client_security, &config.peer_security);
     let listens_encrypted = |urls: &UrlList| urls.iter().find(|url| url.is_tls()).cloned();
@@ -95,6 +95,17 @@ pub(super) fn check_urls(config: &mut Config) -> Result<(), Error> {
     }
     if listens_encrypted(&config.listen_metrics_urls).is_some() && !client.has_certificate() {
         return Err(Error::NoMetricsCertificate);
+    }
+    peer.check_enforced(UrlKind::Peer, listens_encrypted(&config.listen_peer_urls).is_some())?;
+    // Only gRPC takes a certificate as a login. The other rules may be meant for the HTTP or
+    // metrics ports alone, or for the connections of a shadow.
+    let has_other_tls_url = [&config.listen_client_http_urls, &config.listen_metrics_urls]
+        .into_iter()
+        .any(|urls| listens_encrypted(urls).is_some());
+    let has_tls_url = listens_encrypted(&config.listen_client_urls).is_some()
+        || has_other_tls_url && !client.tls.client_cert_auth;
+    if has_tls_url || client.tls.client_cert_auth || !config.joining.is_shadow {
+        client.check_enforced(UrlKind::Client, has_tls_url)?;
     }
     let mut warnings = Vec::new();
     let clients = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);

@@ -55,6 +55,18 @@ impl Map {
     }
 }
 
+/// The documents after the first, up to any error. Go never reads them.
+pub(super) fn later_documents(bytes: &[u8]) -> Vec<Node> {
+    let text = decode(bytes).unwrap_or_default();
+    let mut reader =
+        Reader { events: Parser::new_from_str(&text), anchors: HashMap::new(), nodes: 0 };
+    let documents = std::iter::from_fn(|| {
+        while !matches!(reader.next().ok()?, Event::DocumentStart { .. }) {}
+        reader.next().and_then(|event| reader.node(event)).ok()
+    });
+    documents.skip(1).collect()
+}
+
 /// Reads the first document; none if it is empty.
 pub(super) fn read(bytes: &[u8]) -> Result<Option<Node>, String> {
     let text = decode(bytes)?;

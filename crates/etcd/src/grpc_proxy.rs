@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use retcd_command_line::{Action, Command, Exit, Failure, Flag, Flags, Invocation};
 use retcd_config::logging;
+use retcd_config::{Security, UrlKind};
 use retcd_net::tls;
 use retcd_proxy::grpc_proxy::{self, Domain, Settings, UpstreamTls};
 
@@ -233,7 +234,7 @@ fn own_tls(flags: &Flags) -> Result<tls::Settings, String> {
     let (min, max) = (version("tls-min-version")?.unwrap_or_default(), version("tls-max-version")?);
     let cipher_suites = flags.list("listen-cipher-suites");
     tls::check_protocol(min, max, &cipher_suites).map_err(|error| error.to_string())?;
-    Ok(tls::Settings {
+    let tls = tls::Settings {
         cert_file: path("cert-file"),
         key_file: path("key-file"),
         trusted_ca_file: path("trusted-ca-file"),
@@ -242,7 +243,10 @@ fn own_tls(flags: &Flags) -> Result<tls::Settings, String> {
         version_max: max,
         cipher_suites,
         ..tls::Settings::default()
-    })
+    };
+    let security = Security { tls, is_automatic: flags.bool("auto-tls") };
+    let enforced = security.check_enforced(UrlKind::Client, security.has_certificate());
+    enforced.map(|()| security.tls).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -282,6 +286,10 @@ mod tests {
             (
                 "--auto-tls --self-signed-cert-validity=0",
                 "selfSignedCertValidity is invalid,it should be greater than 0",
+            ),
+            (
+                "--auto-tls --trusted-ca-file=ca",
+                "--trusted-ca-file would have no effect, and clients without a certificate would be served: --auto-tls verifies no certificates",
             ),
             (
                 "--tls-min-version=TLS1.3 --tls-max-version=TLS1.2",

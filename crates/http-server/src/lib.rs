@@ -2,6 +2,7 @@
 //!
 //! It knows neither the services of etcd nor its ports: a connection is served with a function or an [`http2::Service`].
 
+pub mod browser;
 pub mod grpc;
 pub mod http1;
 pub mod http2;

@@ -391,6 +391,12 @@ impl Stream {
         let Self::Tls(stream) = self else { return None };
         Names::of_chain(stream.get_ref().1.peer_certificates()?)
     }
+
+    /// Cancelled when the other side's certificate is revoked; none without a revocation list.
+    pub fn revoked(&self) -> Option<tokio_util::sync::CancellationToken> {
+        let Self::Tls(stream) = self else { return None };
+        stream.get_ref().0.revoked()
+    }
 }
 
 impl AsyncRead for Stream {

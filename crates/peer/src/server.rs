@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::header::{DATE, HeaderValue, TRANSFER_ENCODING};
+use http::header::{ACCEPT_LANGUAGE, DATE, HeaderValue, ORIGIN, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use http_body_util::Full;
@@ -170,6 +170,11 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
     let Some(route) = PeerRoute::from_path(head.uri.path()) else {
         return Answer::Response(not_found());
     };
+    // No web page has business here. After DNS rebinding, a browser's GET has no `Origin`, but
+    // always names its languages.
+    if head.headers.contains_key(ORIGIN) || head.headers.contains_key(ACCEPT_LANGUAGE) {
+        return Answer::Response(error(StatusCode::FORBIDDEN, "the peer port serves no browser"));
+    }
     // A stream has the same checks, in etcd's order.
     if route != PeerRoute::Stream
         && let Some(refusal) = check_addressee(shared, &head.headers)

@@ -20,8 +20,11 @@ pub(crate) fn describe(config: &Config, migration: &Migration, report: &mut Repo
     if !migration.old_peers.is_empty() {
         report.warn(Topic::OldMember, "etcd 3.4 and retcd cannot form a cluster: all members must be stopped before the first retcd starts");
     }
+    let keys = &config.encryption;
+    let is_plain = keys.key_file.is_empty() && keys.key_command.is_empty();
+    let until = if is_plain { "you delete it" } else { "all other files are encrypted" };
     let kept = format!(
-        "etcd's database ({}) is kept as member/snap/db.bbolt until you delete it.",
+        "etcd's database ({}) is kept as member/snap/db.bbolt until {until}.",
         size(migration.source_bytes)
     );
     let has_tls = config.listen_client_urls.iter().chain(&config.listen_peer_urls).any(Url::is_tls);

@@ -76,7 +76,6 @@ pub async fn load_keys(
         source: Source::of(&config.encryption.key_file, &config.encryption.key_command),
         layout: &profile.layout,
         holds_keys: profile.holds_keys,
-        has_unencrypted_backup: config.backup.as_ref().is_some_and(|it| it.key_file.is_none()),
     };
     Encryption::load(settings, &|reason| ports.set_reason(reason, RpcError::NoLeader)).await
 }

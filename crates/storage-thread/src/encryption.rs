@@ -3,7 +3,6 @@
 //! A task reloads the keys periodically. A new current key is used for new data at once, and the storage thread retires the
 //! former keys (`rekeying.rs`). The remaining work is derived from the files, so a crash loses no step.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -16,6 +15,8 @@ use retcd_storage::encryption::{KeyId, KeyList, Keys, Source, SourceError};
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 use retcd_telemetry::metrics::Metrics;
+
+use crate::leftovers::{self, PlainLeftover};
 
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between runs of the key command. A key service may meter its calls.
@@ -34,6 +35,8 @@ pub enum Error {
     Wal(#[from] wal::Error),
     #[error(transparent)]
     Backend(#[from] backend::Error),
+    #[error(transparent)]
+    Leftover(#[from] PlainLeftover),
 }
 
 /// What [`Encryption::load`] needs to know about the member.
@@ -43,8 +46,6 @@ pub struct Settings<'a> {
     pub layout: &'a Layout,
     /// False for an arbiter.
     pub holds_keys: bool,
-    /// Causes a warning if the data directory is encrypted.
-    pub has_unencrypted_backup: bool,
 }
 
 /// The default has no keys.
@@ -52,6 +53,7 @@ pub struct Settings<'a> {
 pub struct Encryption {
     pub keys: Keys,
     source: Option<Source>,
+    layout: Option<Layout>,
     /// Why the last attempt to read the keys has failed.
     pub problem: Mutex<Option<String>>,
     /// Former keys that files may still be encrypted with.
@@ -68,7 +70,7 @@ impl Encryption {
     /// Reads the keys, and checks that none that the WAL or the database needs is missing.
     /// `report_wait` gets the reason each time a failed key command is retried.
     pub async fn load(settings: Settings<'_>, report_wait: &dyn Fn(&str)) -> Result<Self, Error> {
-        let Settings { source, layout, holds_keys, has_unencrypted_backup } = settings;
+        let Settings { source, layout, holds_keys } = settings;
         let keys = match &source {
             Some(source) => Keys::new(&read_at_start(source, report_wait).await?),
             None => Keys::default(),
@@ -78,17 +80,14 @@ impl Encryption {
         let encryption = Encryption {
             keys,
             source,
+            layout: Some(layout.clone()),
             purgeable_index: AtomicU64::new(if holds_keys { u64::MAX } else { 0 }),
             ..Encryption::default()
         };
         encryption.add_former(former);
         if encryption.is_on() {
+            leftovers::check_set_aside(layout, &encryption.keys)?;
             tracing::info!(key_id = %encryption.keys.current(), "new data is encrypted");
-            if has_unencrypted_backup {
-                tracing::warn!(
-                    "the data directory is encrypted, but the backup is not: set --backup-key-file"
-                );
-            }
         }
         Ok(encryption)
     }
@@ -119,6 +118,9 @@ impl Encryption {
 
     /// Records that all files use only the given key, unless the [current](Self::current) key has changed since.
     pub(crate) fn note_completion(&self, (id, changes): (KeyId, u64), layout: &Layout) {
+        if id != KeyId::NONE {
+            leftovers::remove_copies(layout);
+        }
         let mut former = self.former.lock();
         if changes != self.changes.load(Ordering::Relaxed) {
             return;
@@ -128,10 +130,6 @@ impl Encryption {
         }
         former.clear();
         self.keys.set_all_encrypted(self.is_on());
-        drop(former);
-        for path in kept_files(layout).filter(|_| id != KeyId::NONE) {
-            tracing::warn!(path = %path.display(), "this leftover may be unencrypted or use a former key; remove it when it is not needed");
-        }
     }
 
     /// Checks that a start with `source` would have every key that the files need. The member's own
@@ -155,8 +153,24 @@ impl Encryption {
         }
     }
 
-    /// Adopts reloaded keys, unless they lack a key that the next start would need.
+    fn check_leftovers(&self) -> Result<(), String> {
+        let check = |layout| leftovers::check_set_aside(layout, &self.keys);
+        self.layout.as_ref().map_or(Ok(()), check).map_err(|error| error.to_string())
+    }
+
+    /// Removes unencrypted files that a self-repair has set aside at this start. The repair must
+    /// be complete, so that the member has all data again.
+    pub fn remove_plain_set_aside(&self) {
+        if let Some(layout) = self.layout.as_ref().filter(|_| self.is_on()) {
+            leftovers::remove_plain_set_aside(layout, &self.keys);
+        }
+    }
+
+    /// Adopts reloaded keys, unless the next start would fail with them.
     fn take(&self, list: &KeyList) -> Result<(), String> {
+        if !self.is_on() && list.current() != KeyId::NONE {
+            self.check_leftovers()?;
+        }
         let (mut former, current) = (self.former.lock(), self.keys.current());
         check_needed_keys(list, &former, current)?;
         self.keys.set(list);
@@ -190,15 +204,6 @@ fn check_needed_keys(list: &KeyList, former: &[KeyId], current: KeyId) -> Result
     former.iter().chain([&current]).find(|id| !list.has(**id)).map_or(Ok(()), |id| {
         Err(format!("key {id} is missing, but files still have it: keep it below the new one"))
     })
-}
-
-/// The files that a member has set aside for the operator: etcd's database, damaged files, a torn tail of the log.
-fn kept_files(layout: &Layout) -> impl Iterator<Item = PathBuf> {
-    let dirs = [layout.data_dir().to_owned(), layout.snap_dir(), layout.wal_dir()];
-    let files = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
-    let is_kept =
-        |name: &str| ["damaged", ".broken", ".bbolt"].iter().any(|part| name.contains(part));
-    files.filter(move |file| is_kept(&file.file_name().to_string_lossy())).map(|file| file.path())
 }
 
 async fn read_at_start(

@@ -60,6 +60,7 @@ mod flush_policy;
 mod handle;
 mod hashing;
 mod importer;
+mod leftovers;
 mod log_retention;
 mod received;
 mod rekeying;

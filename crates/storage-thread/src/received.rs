@@ -29,13 +29,13 @@ const CONVERTED_SUFFIX: &str = ".snap.lmdb";
 /// Its lock file, left by a crash.
 const CONVERTED_LOCK_SUFFIX: &str = ".snap.lmdb-lock";
 /// A complete bbolt database that etcd has received, named likewise.
-const BBOLT_SUFFIX: &str = ".snap.db";
+pub(crate) const BBOLT_SUFFIX: &str = ".snap.db";
 /// A partial download of an LMDB database. The name begins with the database's id. It survives a restart.
 const PART_SUFFIX: &str = ".snap.part";
 /// An older partial download cannot be resumed: its source has unpinned the file.
 const PART_AGE_MAX: Duration = Duration::from_secs(300);
 /// Incomplete files. etcd, too, removes files with such names at its start.
-const TEMPORARY_PREFIX: &str = "tmp.";
+pub(crate) const TEMPORARY_PREFIX: &str = "tmp.";
 
 /// Opens the database at startup, after converting it if it is etcd's. If it is older than `snapshot`, the newest
 /// snapshot that the log confirms (the default for none), the database that was received for that snapshot replaces it.
@@ -240,7 +240,8 @@ impl Databases for Received {
 
     fn remove_received(&self) -> Result<(), Error> {
         self.purge(u64::MAX)?;
-        self.remove(|name| name.starts_with(TEMPORARY_PREFIX))
+        // etcd's incomplete downloads have no dot after `tmp`.
+        self.remove(|name| name.starts_with("tmp"))
     }
 }
 

@@ -55,8 +55,9 @@ where
     let path = request.uri().path();
     let is_call = request.method() == Method::POST || path.starts_with("/v3");
     let is_write = ["/kv/put", "/kv/txn", "/kv/deleterange"].iter().any(|it| path.ends_with(it));
+    let may_be_proxied = request.headers().contains_key("sec-fetch-site");
     let status = console.answer(request).await;
-    if !is_local {
+    if !is_local && !may_be_proxied {
         assert_eq!(status, StatusCode::FORBIDDEN);
     } else if is_call && !has_session {
         assert!(matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), "{status}");

@@ -8,6 +8,8 @@ import type { Cluster } from './cluster';
 
 /** Another name of 127.0.0.1. Unlike that, it is no secure context for the browser. */
 export const PLAIN_HOST = 'console.test';
+/** A name of 127.0.0.1 that no member knows. */
+export const OTHER_HOST = 'other.test';
 
 interface Options {
   /** The position of the member that is asked. */
@@ -54,7 +56,7 @@ export const test = base.extend<{ browser: Browser; open: Open }>({
 
 export function launch(): Promise<Browser> {
   const executablePath = process.env['CHROMIUM'] ?? execSync('command -v chromium || command -v google-chrome').toString().trim();
-  const args = ['--disable-quic', '--disable-background-networking', '--disable-smooth-scrolling', '--no-proxy-server', `--host-resolver-rules=MAP ${PLAIN_HOST} 127.0.0.1`];
+  const args = ['--disable-quic', '--disable-background-networking', '--disable-smooth-scrolling', '--no-proxy-server', `--host-resolver-rules=MAP ${PLAIN_HOST} 127.0.0.1,MAP ${OTHER_HOST} 127.0.0.1`];
   // A page that has not come over the network counts as a public one, which may not call localhost.
   if (process.env['NEW_FILES']) args.push('--disable-features=LocalNetworkAccessChecks');
   return chromium.launch({ executablePath, args });

@@ -87,7 +87,7 @@ async function tour(page: Page, name: string, hasRetcd: boolean): Promise<void> 
 
 test('every page works with mutual TLS and users, and survives the loss of the only endpoint', async ({ open }) => {
   const key = Cluster.file('key', randomBytes(32).toString('hex'));
-  const cluster = await startWithUsers([RETCD, RETCD, RETCD], ['--console=off', `--encryption-key-file=${key}`, `--backup-url=${key}.backup`]);
+  const cluster = await startWithUsers([RETCD, RETCD, RETCD], ['--console=off', `--encryption-key-file=${key}`, `--backup-url=${key}.backup`, '--backup-key-file=none']);
   const { nextUrl } = cluster.serveConsole('root', ['--edit']);
   const url = await nextUrl();
   const page = await open(url);

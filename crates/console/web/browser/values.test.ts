@@ -10,7 +10,7 @@ import { base64, Cluster } from './cluster';
 import { fill, pod, secret } from './data';
 import { button, dialog, differences, item, value, visible, visit } from './steps';
 
-const cluster = Cluster.shared(1, ['--console=edit'], fill);
+const cluster = Cluster.shared(1, ['--console=edit', `--host-whitelist=127.0.0.1,${PLAIN_HOST}`], fill);
 
 test('a value is read in its forms, and text of users stays text', async ({ open }) => {
   const page = await open(cluster, 'keys');

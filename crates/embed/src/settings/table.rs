@@ -92,7 +92,7 @@ settings! {
     cert_file(path) = "cert-file";
     /// `--key-file`: key of cert-file.
     key_file(path) = "key-file";
-    /// `--client-cert-auth`: require client certificates (mTLS), and use their CN as the user name. Default: `false`.
+    /// `--client-cert-auth`: require client certificates (mTLS), and use their CN as the user name; needs trusted-ca-file. Default: `false`.
     client_cert_auth(bool) = "client-cert-auth";
     /// `--client-cert-file`: certificate that the server itself uses as a client.
     client_cert_file(path) = "client-cert-file";
@@ -104,13 +104,13 @@ settings! {
     client_cert_allowed_hostname(list) = "client-cert-allowed-hostname";
     /// `--trusted-ca-file`: CA for client certificates; setting it alone already requires and verifies them.
     trusted_ca_file(path) = "trusted-ca-file";
-    /// `--auto-tls`: generate a self-signed P-384 certificate for client URLs, unless a certificate or key file is set; CA and CRL files are then ignored. Default: `false`.
+    /// `--auto-tls`: generate a self-signed P-384 certificate for client URLs, unless a certificate or key file is set; it cannot be combined with client certificates. Default: `false`.
     auto_tls(bool) = "auto-tls";
     /// `--peer-cert-file`: certificate for peer URLs (server and client side).
     peer_cert_file(path) = "peer-cert-file";
     /// `--peer-key-file`: key of peer-cert-file.
     peer_key_file(path) = "peer-key-file";
-    /// `--peer-client-cert-auth`: require certificates from peers (mTLS). Default: `false`.
+    /// `--peer-client-cert-auth`: require certificates from peers (mTLS); needs peer-trusted-ca-file. Default: `false`.
     peer_client_cert_auth(bool) = "peer-client-cert-auth";
     /// `--peer-client-cert-file`: separate certificate for outgoing peer connections.
     peer_client_cert_file(path) = "peer-client-cert-file";
@@ -122,7 +122,7 @@ settings! {
     peer_cert_allowed_cn(list) = "peer-cert-allowed-cn";
     /// `--peer-cert-allowed-hostname`: allowed host names (SANs) of peer certificates.
     peer_cert_allowed_hostname(list) = "peer-cert-allowed-hostname";
-    /// `--peer-auto-tls`: generate a self-signed P-384 certificate for peer URLs, unless a certificate or key file is set; CA and CRL files are then ignored. Default: `false`.
+    /// `--peer-auto-tls`: generate a self-signed P-384 certificate for peer URLs, unless a certificate or key file is set; it cannot be combined with client certificates. Default: `false`.
     peer_auto_tls(bool) = "peer-auto-tls";
     /// `--self-signed-cert-validity`: validity of self-signed certificates in years, at most 292. Default: `1`.
     self_signed_cert_validity(u64) = "self-signed-cert-validity";
@@ -130,9 +130,9 @@ settings! {
     peer_crl_file(path) = "peer-crl-file";
     /// `--cipher-suites`: TLS 1.2 suites by IANA/Go name; refused when the minimum is TLS1.3. Those without forward secrecy, with CBC, RC4 or 3DES are not offered.
     cipher_suites(list) = "cipher-suites";
-    /// `--cors`: allowed CORS origins, empty or \* = all. Default: `*`.
+    /// `--cors`: origins of web pages that may call this member besides its own, such as https://app.example; \* = all.
     cors(list) = "cors";
-    /// `--host-whitelist`: allowed Host values on plain HTTP, empty or \* = all. Default: `*`.
+    /// `--host-whitelist`: allowed Host values on plain HTTP, empty or \* = all; the names count as this member's own for browsers. Default: `*`.
     host_whitelist(list) = "host-whitelist";
     /// `--tls-min-version`: lowest TLS version. Default: `TLS1.2`.
     tls_min_version(choice TlsVersion) = "tls-min-version";
@@ -194,7 +194,7 @@ settings! {
     client_cert_allowed_cn(list) = "client-cert-allowed-cn";
     /// `--backup-url`: directory or URL (s3://bucket/path, gs://, az://) of the continuous backup, for point-in-time restore; the same on all members.
     backup_url(text) = "backup-url";
-    /// `--backup-key-file`: file with the backup's encryption key: 32 random bytes, raw, hex or base64; older keys may follow it.
+    /// `--backup-key-file`: file with the backup's encryption key: 32 random bytes, raw, hex or base64; older keys may follow it. A member with encryption at rest needs one, or the word none for a plain backup.
     backup_key_file(path) = "backup-key-file";
     /// `--backup-copy-interval`: interval between full copies of the database; the log is backed up continuously; 0 = one copy after the other. Default: `6h`.
     backup_copy_interval(duration) = "backup-copy-interval";

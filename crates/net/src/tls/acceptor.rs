@@ -1,13 +1,11 @@
 //! The server's side of TLS: encrypts accepted connections.
 
-use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use retcd_api::certificates::{Authorities, Certificate, Names, pem, revoked_serials};
+use retcd_api::certificates::{Authorities, Certificate, Names};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::crypto::CryptoProvider;
@@ -18,7 +16,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::alerts::Records;
 use super::identity::{self, Identity};
-use super::settings::is_none;
+use super::revocation::{Admission, RevocationList};
 use super::trusted::Trusted;
 use super::verify::{AllowedNames, ClientVerifier};
 use super::{Error, HANDSHAKE_LIMIT, Settings, go_errors, peer_address};
@@ -31,7 +29,7 @@ pub struct Acceptor {
     /// None: clients need no certificate.
     trusted: Option<Trusted>,
     current: Mutex<Current>,
-    revoked: Option<Revoked>,
+    revoked: Option<Arc<RevocationList>>,
     checks_address: bool,
 }
 
@@ -101,11 +99,16 @@ impl Acceptor {
         let needs_certificates = settings.requires_client_certificates();
         let trusted = needs_certificates.then(|| Trusted::load(settings)).transpose()?;
         let current = template.config(trusted.as_ref().map(Trusted::current))?;
+        let revoked = RevocationList::of(settings);
+        // etcd starts too, and the file may appear later.
+        if let Some(Err(error)) = revoked.as_ref().map(|list| list.reload()) {
+            tracing::warn!(%error, "the CRL file is not usable; all certificates are refused");
+        }
         Ok(Self {
             template,
             trusted,
             current: Mutex::new(current),
-            revoked: (!is_none(&settings.crl_file)).then(|| Revoked::new(&settings.crl_file)),
+            revoked,
             checks_address: checks_address && !settings.skips_client_san_verification,
         })
     }
@@ -125,15 +128,16 @@ impl Acceptor {
         let handshake =
             handshake.unwrap_or_else(|_| Err(Reason::Handshake("i/o timeout".to_owned())));
         let rejected = |reason, server_name, names| Rejected { reason, server_name, names };
-        let stream = match handshake {
+        let mut stream = match handshake {
             Ok(stream) => stream,
             Err(reason) => return Err(rejected(reason, server_name, None)),
         };
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         if let Some(own) = chain.first() {
             let names = Certificate::read(own).map_or_default(|read| read.names);
-            if let Err(reason) = self.check(chain, &names, remote).await {
-                return Err(rejected(reason, server_name, Some(names)));
+            match self.check(chain, &names, remote).await {
+                Ok(admission) => stream.get_mut().0.admission = admission,
+                Err(reason) => return Err(rejected(reason, server_name, Some(names))),
             }
         }
         Ok(Stream::Tls(Box::new(stream.into())))
@@ -168,16 +172,17 @@ impl Acceptor {
         chain: &[CertificateDer<'_>],
         names: &Names,
         remote: Option<SocketAddr>,
-    ) -> Result<(), Reason> {
+    ) -> Result<Option<Arc<Admission>>, Reason> {
         if let (true, Some(remote)) = (self.checks_address, remote) {
             peer_address::check(names, remote.ip()).await.map_err(Reason::Certificate)?;
         }
-        match &self.revoked {
-            Some(revoked) => {
-                revoked.check(chain).map_err(|reason| Reason::Certificate(reason.to_string()))
-            }
-            None => Ok(()),
-        }
+        // A list that cannot be read refuses every certificate, as it might have named it.
+        let admit = |list: &Arc<RevocationList>| list.reload().and_then(|()| list.admit(chain));
+        self.revoked
+            .as_ref()
+            .map(admit)
+            .transpose()
+            .map_err(|it| Reason::Certificate(it.to_string()))
     }
 }
 
@@ -207,68 +212,4 @@ fn failed(error: &io::Error) -> Reason {
         io::ErrorKind::UnexpectedEof => Reason::Eof,
         _ => Reason::Handshake(go_errors::handshake(error)),
     }
-}
-
-/// A revocation list, in DER or PEM.
-#[derive(Debug)]
-struct Revoked {
-    path: PathBuf,
-    /// What was read last, and the serial numbers in it.
-    current: Mutex<(Vec<u8>, HashSet<Vec<u8>>)>,
-}
-
-impl Revoked {
-    fn new(path: &std::path::Path) -> Self {
-        let revoked = Self { path: path.to_owned(), current: Mutex::default() };
-        // etcd starts too, and the file may appear later.
-        if let Err(error) = revoked.check(&[]) {
-            tracing::warn!(%error, "the CRL file is not usable; all certificates are refused");
-        }
-        revoked
-    }
-
-    /// A list that cannot be read refuses every certificate, as it might have named it.
-    fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
-        let text = identity::read(&self.path)?;
-        let mut current = self.current.lock();
-        if current.0 != text || text.is_empty() {
-            let serials =
-                serials(&text).ok_or_else(|| Error::NoRevocationList(self.path.clone()))?;
-            *current = (text, serials);
-        }
-        for certificate in chain.iter().filter_map(|der| Certificate::read(der)) {
-            if current.1.contains(&certificate.serial) {
-                return Err(Error::Revoked(hex(&certificate.serial)));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Reads a revocation list as a handshake does.
-///
-/// # Errors
-/// The file is missing or holds something else, so every certificate would be refused.
-pub fn check_revocation_list(path: &std::path::Path) -> Result<(), Error> {
-    Revoked { path: path.to_owned(), current: Mutex::default() }.check(&[])
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
-}
-
-fn serials(text: &[u8]) -> Option<HashSet<Vec<u8>>> {
-    let owned = |der: &[u8]| {
-        let serials = revoked_serials(der)?;
-        Some(serials.into_iter().map(<[u8]>::to_vec).collect::<Vec<_>>())
-    };
-    let mut lists = pem::blocks(text);
-    lists.retain(|block| block.label == "X509 CRL");
-    // A list that is skipped as malformed may name any certificate.
-    let begun = String::from_utf8_lossy(text).matches("-----BEGIN X509 CRL").count();
-    if lists.is_empty() || lists.len() < begun {
-        return owned(text).map(HashSet::from_iter);
-    }
-    let all: Option<Vec<Vec<Vec<u8>>>> = lists.iter().map(|list| owned(&list.der)).collect();
-    Some(all?.into_iter().flatten().collect())
 }

@@ -6,10 +6,13 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::CancellationToken;
 
+use super::revocation::Admission;
 use crate::Stream;
 
 /// A fatal alert: type, version and length of the record, level, and description.
@@ -23,11 +26,17 @@ pub struct Records {
     stream: Stream,
     /// None before the first bytes of the other side.
     is_outdated: Option<bool>,
+    /// Set after the handshake, if there is a revocation list.
+    pub(super) admission: Option<Arc<Admission>>,
 }
 
 impl Records {
     pub(super) fn new(stream: Stream) -> Self {
-        Records { stream, is_outdated: None }
+        Records { stream, is_outdated: None, admission: None }
+    }
+
+    pub(crate) fn revoked(&self) -> Option<CancellationToken> {
+        self.admission.as_ref().map(|admission| admission.revoked.clone())
     }
 }
 
@@ -43,6 +52,7 @@ impl AsyncRead for Records {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.admission.as_ref().map_or(Ok(()), |it| it.check_read(cx))?;
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
         let read = &buf.filled()[before..];
@@ -59,6 +69,7 @@ impl AsyncWrite for Records {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.admission.as_ref().map_or(Ok(()), |it| it.check_write(cx))?;
         let buf = match buf {
             CERTIFICATE_REQUIRED => HANDSHAKE_FAILURE,
             HANDSHAKE_FAILURE if self.is_outdated == Some(true) => PROTOCOL_VERSION,
@@ -72,6 +83,7 @@ impl AsyncWrite for Records {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.admission.as_ref().map_or(Ok(()), |it| it.check_write(cx))?;
         match bufs {
             // An alert comes alone: whatever was sent before it has been answered.
             [buf] => self.poll_write(cx, buf),

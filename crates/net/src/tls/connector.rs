@@ -11,6 +11,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::alerts::Records;
 use super::identity::{self, Identity};
+use super::revocation::RevocationList;
 use super::trusted::Trusted;
 use super::verify::{AllowedNames, ServerVerifier};
 use super::{Error, HANDSHAKE_LIMIT, Settings, go_errors};
@@ -23,6 +24,8 @@ pub struct Connector {
     /// For servers that require a certificate.
     identity: Option<Arc<Identity>>,
     server_name: Option<String>,
+    /// A member also sends entries and databases over the connections that it dials.
+    revoked: Option<Arc<RevocationList>>,
 }
 
 impl Connector {
@@ -56,7 +59,12 @@ impl Connector {
         };
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         config.resumption = Resumption::disabled();
-        Ok(Self { config: Arc::new(config), identity, server_name: settings.server_name.clone() })
+        Ok(Self {
+            config: Arc::new(config),
+            identity,
+            server_name: settings.server_name.clone(),
+            revoked: RevocationList::of(settings),
+        })
     }
 
     /// Encrypts a connection to `host`, which the server's certificate must name.
@@ -72,7 +80,16 @@ impl Connector {
         let connecting =
             TlsConnector::from(self.config.clone()).connect(name, Records::new(stream));
         match timeout(HANDSHAKE_LIMIT, connecting).await {
-            Ok(Ok(stream)) => Ok(Stream::Tls(Box::new(stream.into()))),
+            Ok(Ok(mut stream)) => {
+                if let Some(list) = &self.revoked {
+                    // The acceptor reports an unusable list.
+                    let _ = list.reload();
+                    let (records, session) = stream.get_mut();
+                    let chain = session.peer_certificates().unwrap_or_default();
+                    records.admission = Some(list.admit(chain).map_err(io::Error::other)?);
+                }
+                Ok(Stream::Tls(Box::new(stream.into())))
+            }
             Ok(Err(error)) => Err(io::Error::new(error.kind(), go_errors::handshake(&error))),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timeout")),
         }

@@ -6,9 +6,9 @@
 //! - Certificate, key and revocation list are read for every new connection and parsed when they have changed, so that
 //!   they can be renewed while the member runs. What cannot be read refuses that connection and no other.
 //! - So is the file of authorities. While it cannot be read, those that it had before stay trusted.
-//! - Client certificates are required, and verified, as soon as authorities are given or `client_cert_auth` is set; without
-//!   a file the system's authorities count.
-//! - A revocation list counts by serial numbers alone, whoever has signed it.
+//! - Client certificates are required, and verified, as soon as authorities are given.
+//! - A revocation list counts by serial numbers alone, whoever has signed it. Unlike in etcd, it
+//!   also applies to dialled connections, and ends open ones.
 //! - On URLs for members, a certificate that names hosts must name the one that the connection comes from.
 //! - With allowed names, one of them must stand in the other side's certificate, on both sides.
 //!
@@ -22,6 +22,7 @@ mod go_errors;
 mod identity;
 mod in_use;
 mod peer_address;
+mod revocation;
 mod self_signed;
 mod settings;
 mod trusted;
@@ -32,12 +33,13 @@ use std::time::Duration;
 
 use retcd_go_format::quote::quote_list;
 
-pub use acceptor::{Acceptor, Reason, Rejected, check_revocation_list};
+pub use acceptor::{Acceptor, Reason, Rejected};
 pub use alerts::Records;
 pub use connector::Connector;
 pub use identity::names;
 pub use in_use::{CertificateFile, CertificatesInUse};
 pub use retcd_api::certificates::Names;
+pub use revocation::check_revocation_list;
 pub use self_signed::{Error as SelfSignedError, SelfSigned, create_self_signed};
 pub use settings::{ProtocolError, Settings, Version, VersionError, check_protocol};
 

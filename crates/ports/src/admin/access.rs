@@ -1,7 +1,4 @@
-//! Access checks of HTTP requests: `--host-whitelist` against DNS rebinding, and `--cors`.
-//!
-//! Over plain HTTP the `Host` of a request must be on the whitelist. Otherwise a web page whose own name resolves to
-//! this member could reach it through a visitor's browser (CVE-2018-5702).
+//! Access checks of HTTP requests: which web pages may call (`--cors`), and `--host-whitelist`.
 
 use bytes::Bytes;
 use http::header::{
@@ -9,8 +6,48 @@ use http::header::{
     HeaderMap, HeaderValue, ORIGIN,
 };
 use http::{Request, Response, StatusCode};
-use retcd_config::AllowList;
+use retcd_config::{AllowList, Config};
+use retcd_http_server::browser::is_from_own_page_or_none;
 use retcd_http_server::http_response::error;
+
+/// The web pages that may call a port.
+#[derive(Debug, Clone)]
+pub struct Pages {
+    others: AllowList,
+    /// The DNS names under which this server's own pages are opened.
+    own_names: Vec<String>,
+}
+
+impl Default for Pages {
+    fn default() -> Self {
+        Pages { others: AllowList::of_origins([]), own_names: Vec::new() }
+    }
+}
+
+impl Pages {
+    pub fn new(config: &Config) -> Self {
+        let advertised = config.advertise_client_urls.iter().filter_map(|url| url.host());
+        let own_names = advertised.chain(config.host_whitelist.names()).map(str::to_owned);
+        Pages { others: config.cors.clone(), own_names: own_names.collect() }
+    }
+
+    /// The refusal of a request that any other page has made. Withholding the CORS headers is not
+    /// enough: a browser sends a POST or opens a WebSocket without asking first.
+    pub(crate) fn refuse(
+        &self,
+        headers: &HeaderMap,
+        is_encrypted: bool,
+    ) -> Option<Response<Bytes>> {
+        let origin = String::from_utf8_lossy(headers.get(ORIGIN)?.as_bytes());
+        let is_own = |name: &str| self.own_names.iter().any(|own| own.eq_ignore_ascii_case(name));
+        if self.others.contains(&origin) || is_from_own_page_or_none(headers, is_encrypted, is_own)
+        {
+            return None;
+        }
+        let text = format!("pages of {origin:?} may not call this server unless --cors names them");
+        Some(error(StatusCode::FORBIDDEN, &text))
+    }
+}
 
 /// The refusal of a request whose host is not on the whitelist; `None` when the host is allowed.
 pub fn refuse_host<B>(request: &Request<B>, hosts: &AllowList) -> Option<Response<Bytes>> {
@@ -88,9 +125,9 @@ mod tests {
 
     #[test]
     fn an_unknown_host_is_refused() {
-        let hosts = AllowList::new(["example.com".to_owned()]);
+        let hosts = AllowList::of_hosts(["example.com".to_owned()]);
         assert!(refuse_host(&request_to("example.com:80"), &hosts).is_none());
-        assert!(refuse_host(&request_to("evil.com"), &AllowList::default()).is_none());
+        assert!(refuse_host(&request_to("evil.com"), &AllowList::of_hosts([])).is_none());
         let refused = refuse_host(&request_to("evil.com"), &hosts).unwrap();
         assert_eq!(refused.status(), 421);
         let text = String::from_utf8(refused.into_body().to_vec()).unwrap();
@@ -111,10 +148,10 @@ mod tests {
             assert_eq!(origin.is_some(), is_complete, "all three headers or none");
             origin.map(|origin| origin.to_str().unwrap().to_owned())
         };
-        let everyone = AllowList::default();
+        let everyone = AllowList::of_origins(["*".to_owned()]);
         assert_eq!(allowed(&everyone, None).as_deref(), Some("*"));
         assert_eq!(allowed(&everyone, Some("http://a")).as_deref(), Some("*"));
-        let some = AllowList::new(["http://a".to_owned()]);
+        let some = AllowList::of_origins(["http://a".to_owned()]);
         assert_eq!(allowed(&some, Some("http://a")).as_deref(), Some("http://a"));
         assert_eq!(allowed(&some, Some("http://b")), None);
         assert_eq!(allowed(&some, None), None);

@@ -121,7 +121,7 @@ impl<B: Backend> Connections<B> {
             let names = if settings.uses_common_names { stream.peer_names() } else { None };
             let common_name: Option<Arc<str>> = names.map(|names| names.common_name.into());
             let origin = Some(Arc::new(Origin::new(remote, common_name.as_deref(), is_in_process)));
-            let client = Client { remote, common_name, origin };
+            let client = Client { remote, common_name, origin, revoked: stream.revoked() };
             connection::begin(stream, Context { backend, settings, client }, stop).await
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_http_server::grpc::{Body, Metadata};
@@ -69,4 +69,24 @@ pub trait Backend: Send + Sync + 'static {
         client: &Client,
         settings: &Settings,
     ) -> impl Future<Output = ()> + Send;
+}
+
+/// Passes a request that is not gRPC to the backend, unless it comes from a foreign web page.
+pub(super) async fn http<B>(
+    backend: &Arc<impl Backend>,
+    request: Request<B>,
+    client: &Client,
+    settings: &Settings,
+    upgrade: &UpgradeSlot,
+) -> Response<Body>
+where
+    B: http_body::Body<Data = Bytes> + Unpin + Send + Sync + 'static,
+{
+    // The console's files are public. With them, a console under a foreign name shows the refusal.
+    let is_public =
+        request.method() == Method::GET && request.uri().path().starts_with("/console/");
+    match settings.pages.refuse(request.headers(), settings.is_encrypted).filter(|_| !is_public) {
+        Some(refusal) => refusal.map(Body::Plain),
+        None => backend.http(request, client, settings, upgrade).await,
+    }
 }

@@ -19,7 +19,7 @@ use retcd_net::http_connection::WriteGuard;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
-use super::backend::Backend;
+use super::backend::{self, Backend};
 use super::http2_service::{ClientService, Context};
 use crate::listeners::Scope;
 
@@ -64,7 +64,7 @@ async fn serve_http1<IO, B: Backend>(
     IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let upgrade = Mutex::new(None);
-    let service = |request| backend.http(request, &client, &settings, &upgrade);
+    let service = |request| backend::http(&backend, request, &client, &settings, &upgrade);
     let memory = backend.memory().clone();
     let io = WriteGuard::conditional(io, STALL_TIMEOUT, move || memory.needs_unread_memory());
     let upgraded = http1::serve(io, head, service, &stop).await;

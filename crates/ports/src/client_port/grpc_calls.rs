@@ -1,13 +1,17 @@
 //! gRPC calls over HTTP/2: calls the method of a request, and gives its answer to the connection.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{self, Poll};
 
+use bytes::Bytes;
 use http::{HeaderValue, Response as HttpResponse, StatusCode, header};
 use retcd_api::error::{Code, RpcError};
 use retcd_http_server::grpc::{Body, MessageReader, MessageStream, add_status};
 use retcd_http_server::http2::{Input, Response};
 use retcd_http_server::received_message::{ReceivedMemory, ReceivedMessage};
 use retcd_telemetry::traces::TracedCall;
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::backend::Backend;
 use super::http2_service::{Context, GrpcHead};
@@ -78,7 +82,32 @@ fn open_stream<B: Backend>(
             backend.server_stream(head.rpc, &head.metadata, message.bytes.clone())
         }
     };
-    opened.map(Body::into_stream)
+    let stream = opened?.into_stream();
+    let Some(revoked) = context.client.revoked.clone() else { return Ok(stream) };
+    Ok(Box::new(UntilRevoked { stream, revoked: Box::pin(revoked.cancelled_owned()) }))
+}
+
+/// Ends a stream when its client's certificate is revoked, with an error that clients do not retry.
+struct UntilRevoked {
+    stream: Box<dyn MessageStream>,
+    revoked: Pin<Box<WaitForCancellationFutureOwned>>,
+}
+
+impl MessageStream for UntilRevoked {
+    fn poll_messages(
+        &mut self,
+        context: &mut task::Context<'_>,
+    ) -> Poll<Option<Result<Bytes, RpcError>>> {
+        if self.revoked.as_mut().poll(context).is_pending() {
+            return self.stream.poll_messages(context);
+        }
+        let text = "etcdserver: the client certificate is revoked";
+        Poll::Ready(Some(Err(RpcError::other(Code::PermissionDenied, text))))
+    }
+
+    fn poll_ending(&mut self, context: &mut task::Context<'_>) -> Poll<()> {
+        self.stream.poll_ending(context)
+    }
 }
 
 /// The response to a request other than gRPC where only gRPC is served, as etcd's gRPC library writes it.

@@ -13,7 +13,7 @@ use retcd_http_server::http2::{Call, Fields, Input, Reading, RequestBody, Respon
 use retcd_http_server::received_message::{OnlyMessage, ReceivedMessage};
 use retcd_routes::{Rpc, RpcType, unknown_method};
 
-use super::backend::{Backend, UpgradeSlot};
+use super::backend::{self, Backend, UpgradeSlot};
 use super::grpc_calls;
 use super::settings::{Client, Settings};
 use crate::listeners::Scope;
@@ -150,7 +150,7 @@ async fn http<B: Backend>(
         return Response::Http(grpc_calls::refuse_content_type(content_type));
     }
     let request = Request::from_parts(request::Parts::clone(&head), body);
-    Response::Http(backend.http(request, client, settings, &NO_UPGRADE).await)
+    Response::Http(backend::http(backend, request, client, settings, &NO_UPGRADE).await)
 }
 
 /// The head of a request other than gRPC. The authority, which need not be one of a URI, becomes the field `host`.

@@ -7,7 +7,9 @@ use std::time::Duration;
 use retcd_config::Config;
 use retcd_http_server::grpc::Origin;
 use retcd_telemetry::traces::Tracer;
+use tokio_util::sync::CancellationToken;
 
+use crate::admin::access::Pages;
 use crate::listeners::Scope;
 
 /// The settings that all connections of a listener share.
@@ -21,6 +23,7 @@ pub struct Settings {
     pub is_encrypted: bool,
     /// Clients may authenticate with the common name of their certificate.
     pub uses_common_names: bool,
+    pub pages: Pages,
     /// Limit of a request message.
     pub message_bytes_max: usize,
     /// `None` when tracing is off.
@@ -37,6 +40,7 @@ impl Settings {
             scope,
             is_encrypted: false,
             uses_common_names: config.client_security.tls.client_cert_auth,
+            pages: Pages::new(config),
             message_bytes_max: config.max_receive_bytes(),
             tracer,
         }
@@ -53,4 +57,6 @@ pub struct Client {
     pub common_name: Option<Arc<str>>,
     /// Both as texts, for the calls.
     pub origin: Option<Arc<Origin>>,
+    /// Cancelled when the certificate is revoked, shortly before the connection is closed.
+    pub revoked: Option<CancellationToken>,
 }

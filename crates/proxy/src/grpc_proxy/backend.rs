@@ -16,9 +16,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Proxy;
 use super::keep_alive::KeepAlive;
-use super::keys::{Keys, forward};
+use super::keys::{Keys, decode, forward};
 use super::streams::Forwarded;
-use super::{admin, log, watch};
+use super::{admin, log, namespace, watch};
 
 impl Backend for Proxy {
     fn metrics(&self) -> &Arc<Metrics> {
@@ -61,11 +61,18 @@ impl Backend for Proxy {
                 "RangeStream is not supported by the gRPC proxy with a namespace, leasing or ordering",
             ));
         }
+        if self.has_namespace() {
+            namespace::check_method(rpc, &message)?;
+        }
         let client = self.users.of(metadata)?.client(metadata.requires_leader, metadata.timeout);
         if self.settings.logs_calls {
             log::request(rpc, None, &message);
         }
-        Ok(self.logged(rpc, Box::new(Forwarded::new(client, rpc, message))))
+        let mut stream: Box<dyn MessageStream> = Box::new(Forwarded::new(client, rpc, message));
+        if rpc == Rpc::Observe && self.has_namespace() {
+            stream = Box::new(namespace::Leaders::new(stream));
+        }
+        Ok(self.logged(rpc, stream))
     }
 
     fn bidi_stream(
@@ -117,10 +124,14 @@ impl Proxy {
         Body::Stream(if self.settings.logs_calls { log::answers(rpc, stream) } else { stream })
     }
 
+    fn has_namespace(&self) -> bool {
+        !self.settings.namespace.is_empty()
+    }
+
     /// Whether the proxy must decode KV requests.
     fn is_typed(&self) -> bool {
         let settings = &self.settings;
-        settings.is_ordered || !settings.namespace.is_empty() || !settings.leasing_prefix.is_empty()
+        settings.is_ordered || self.has_namespace() || !settings.leasing_prefix.is_empty()
     }
 
     async fn answer(
@@ -131,6 +142,11 @@ impl Proxy {
     ) -> Result<Bytes, RpcError> {
         let user = self.users.of(metadata)?;
         let client = user.client(metadata.requires_leader, metadata.timeout);
+        if self.has_namespace() {
+            namespace::check_method(rpc, &message)?;
+            Box::pin(namespace::check_request(&client, &self.settings.namespace, rpc, &message))
+                .await?;
+        }
         let (cache, is_typed) = (&*self.cache, self.is_typed());
         let keys = Keys { cache, writes: &self.writes, user: &user, client: &client, is_typed };
         match rpc {
@@ -139,6 +155,15 @@ impl Proxy {
             Rpc::Txn => keys.txn(message).await,
             Rpc::Compact => keys.compact(message).await,
             Rpc::LeaseTimeToLive => keys.lease_time_to_live(message).await,
+            Rpc::Leader if self.has_namespace() => {
+                let answer = forward(&client, rpc, &message).await?;
+                namespace::check_leader(&answer).map(|_| answer)
+            }
+            Rpc::Authenticate => {
+                let answer = forward(&client, rpc, &message).await?;
+                self.users.note_login(&decode(&message)?, &decode(&answer)?);
+                Ok(answer)
+            }
             Rpc::MemberList => match self.members.list() {
                 Some(members) => Ok(members.encode_to_vec().into()),
                 None => forward(&client, rpc, &message).await,
@@ -158,8 +183,7 @@ impl Proxy {
                     self.writes.record(answer);
                 }
                 // An auth change may change what users can read.
-                let is_about_users = rpc.service() == "etcdserverpb.Auth";
-                if changes_keys || is_about_users && rpc != Rpc::Authenticate {
+                if changes_keys || rpc.service() == "etcdserverpb.Auth" {
                     cache.clear();
                 }
                 answer

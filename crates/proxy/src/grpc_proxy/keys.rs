@@ -223,7 +223,7 @@ fn is_read(rpc: Rpc) -> bool {
     )
 }
 
-fn decode<T: Message + Default>(message: &Bytes) -> Result<T, RpcError> {
+pub(super) fn decode<T: Message + Default>(message: &Bytes) -> Result<T, RpcError> {
     T::decode(message.clone()).map_err(|error| RpcError::malformed(&error))
 }
 

@@ -20,6 +20,7 @@ mod keep_alive;
 mod keys;
 mod log;
 mod members;
+mod namespace;
 mod own_writes;
 mod ports;
 mod read_cache;
@@ -47,6 +48,7 @@ use self::read_cache::ReadCache;
 pub use self::settings::{Domain, Settings, UpstreamTls};
 use retcd_config::{FeatureGates, MemorySettings, host};
 use retcd_http_server::memory_budget::MemoryBudget;
+use retcd_ports::admin::access::Pages;
 use retcd_ports::client_port::{self, Connections};
 use retcd_ports::client_threads::ClientThreads;
 use retcd_ports::connection_limit::ConnectionLimit;
@@ -213,6 +215,7 @@ impl Proxy {
             scope,
             is_encrypted: false,
             uses_common_names: false,
+            pages: Pages::default(),
             message_bytes_max: settings.send_bytes_max.max(MESSAGE_BYTES_MIN),
             tracer: None,
         }

@@ -2,15 +2,17 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use prost::Message as _;
 use retcd_api::error::{Code, RpcError};
-use retcd_api::etcdserverpb::ResponseHeader;
+use retcd_api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, ResponseHeader};
 use retcd_client::{Client, Error, Get, Leasing};
 use retcd_http_server::grpc::Metadata;
+use sha2::{Digest, Sha256};
 use tokio::sync::{OnceCell, oneshot};
 
 use super::errors;
@@ -19,8 +21,6 @@ use super::errors;
 const TOKENS_MAX: usize = 4096;
 /// Time to live of the lease under leasing keys, in seconds: that of sessions in etcd.
 const LEASING_TTL: i64 = 60;
-/// How often the user of a shared upstream watch is checked for a limit.
-pub(super) const LIMIT_POLL: Duration = Duration::from_secs(1);
 /// How long a new watch waits for a quorum before it starts at one member's revision.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -37,8 +37,8 @@ pub(super) struct User {
     /// Never used twice.
     id: u64,
     has_token: bool,
-    is_limited: AtomicBool,
-    limit_checked: Mutex<Option<Instant>>,
+    /// The digest of the name and password for which the token was issued through this proxy.
+    login: Option<[u8; 32]>,
     /// Configured with the token, the namespace and read ordering.
     client: Client,
     /// A separate client for watches that start in the past, so that their backlog does not delay other watches.
@@ -62,7 +62,7 @@ type Answer = Result<ResponseHeader, RpcError>;
 
 impl Users {
     pub(super) fn new(client: &Client, leasing_prefix: Option<Bytes>) -> Self {
-        let anonymous = Arc::new(User::new(client.clone(), false, leasing_prefix));
+        let anonymous = Arc::new(User::new(client.clone(), false, None, leasing_prefix));
         Users { anonymous, by_token: Mutex::default() }
     }
 
@@ -77,12 +77,27 @@ impl Users {
         let Some(token) = metadata.token().filter(|token| !token.is_empty()) else {
             return Ok(self.anonymous.clone());
         };
+        self.with_token(&token, None)
+    }
+
+    /// Records which login a new token stands for.
+    pub(super) fn note_login(
+        &self,
+        request: &AuthenticateRequest,
+        response: &AuthenticateResponse,
+    ) {
+        // An unusable token is refused when a client sends it.
+        let _ =
+            self.with_token(&response.token, Some(Sha256::digest(request.encode_to_vec()).into()));
+    }
+
+    fn with_token(&self, token: &str, login: Option<[u8; 32]>) -> Result<Arc<User>, RpcError> {
         let mut by_token = self.by_token.lock();
-        if let Some(user) = by_token.get(&*token) {
+        if let Some(user) = by_token.get(token) {
             return Ok(user.clone());
         }
-        let client = self.anonymous.client.with_token(&token).map_err(errors::rpc)?;
-        let user = Arc::new(User::new(client, true, self.anonymous.leasing_prefix.clone()));
+        let client = self.anonymous.client.with_token(token).map_err(errors::rpc)?;
+        let user = Arc::new(User::new(client, true, login, self.anonymous.leasing_prefix.clone()));
         if by_token.len() >= TOKENS_MAX {
             by_token.clear();
         }
@@ -92,13 +107,17 @@ impl Users {
 }
 
 impl User {
-    fn new(client: Client, has_token: bool, leasing_prefix: Option<Bytes>) -> Self {
+    fn new(
+        client: Client,
+        has_token: bool,
+        login: Option<[u8; 32]>,
+        leasing_prefix: Option<Bytes>,
+    ) -> Self {
         let catch_up = client.with_own_streams();
         User {
             id: NEXT_USER_ID.fetch_add(1, Ordering::Relaxed),
             has_token,
-            is_limited: AtomicBool::new(false),
-            limit_checked: Mutex::default(),
+            login,
             client,
             catch_up,
             leasing_prefix,
@@ -116,33 +135,10 @@ impl User {
         self.has_token
     }
 
-    /// Whether the watches of `other` may share an upstream watch of this user. The cluster would apply this user's limit to both.
+    /// Whether the watches of `other` may share an upstream watch of this user. The cluster checks
+    /// and limits only the user of that watch, so both must gain and lose their rights together.
     pub(super) fn shares_with(&self, other: &User) -> bool {
-        self.id == other.id
-            || [self, other].iter().all(|user| !user.is_limited.load(Ordering::Relaxed))
-    }
-
-    /// Asks the cluster in the background whether the user's throughput or watches are limited. An
-    /// administrator sees the limits of all users, and counts as limited if any of them is.
-    pub(super) fn check_limit(self: &Arc<Self>, age_max: Duration) {
-        let mut checked = self.limit_checked.lock();
-        if checked.is_some_and(|at| at.elapsed() < age_max) {
-            return;
-        }
-        *checked = Some(Instant::now());
-        let user = self.clone();
-        tokio::spawn(async move {
-            let client = user.client(false, Some(10 * LIMIT_POLL));
-            let Ok(response) = client.inspection().limits().await else { return };
-            let mut limits = response.limits.into_iter().filter_map(|it| it.limit);
-            let is_limited = limits.any(|it| {
-                !it.user.is_empty()
-                    && it
-                        .allowed
-                        .is_some_and(|allowed| allowed.throughput > 0 || allowed.watches > 0)
-            });
-            user.is_limited.store(is_limited, Ordering::Relaxed);
-        });
+        self.id == other.id || self.login.is_some() && self.login == other.login
     }
 
     /// The client for calls.

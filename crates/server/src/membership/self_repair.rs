@@ -14,6 +14,7 @@ use retcd_startup::replacement::{PAUSE, ReplacementHistory, ask_vacancy, forget,
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Vacancy;
 use retcd_storage::data_dir::Layout;
+use retcd_storage_thread::encryption::Encryption;
 
 use crate::node::Node;
 use crate::node::leader_requests::Unknown;
@@ -102,9 +103,12 @@ async fn ask_leader(repair: &SelfRepair, request: VacancyRequest) -> Vacancy {
 }
 
 /// Finishes the plan, then keeps removing unstarted learners that have this member's peer URL.
-pub(crate) async fn settle(repair: &SelfRepair) {
+pub(crate) async fn settle(repair: &SelfRepair, encryption: Arc<Encryption>) {
     finish(repair).await;
     let SelfRepair { node, reader, config, .. } = repair;
+    if encryption.is_on() {
+        let _ = tokio::task::spawn_blocking(move || encryption.remove_plain_set_aside()).await;
+    }
     let stray = || replacement::stray_learner(node.local.member_id(), &reader.members());
     loop {
         tokio::time::sleep(config.election_timeout).await;

@@ -204,7 +204,10 @@ impl Settings {
             return Vec::new();
         }
         let mut flags = vec![format!("--backup-url={}", self.backup.url())];
-        flags.extend(self.backup.key_flag());
+        // The last release needs no explicit choice, and would take `none` for a file.
+        let is_plain_by_choice = self.is_encrypted() && host.program == Program::Current;
+        let plain = is_plain_by_choice.then(|| "--backup-key-file=none".to_owned());
+        flags.extend(self.backup.key_flag().or(plain));
         flags.extend(
             self.has(Choice::FrequentCopies).then(|| "--backup-copy-interval=4s".to_owned()),
         );

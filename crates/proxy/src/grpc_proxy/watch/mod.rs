@@ -1,4 +1,5 @@
-//! Watch coalescing: the watches of many clients on the same range share one watch at the cluster.
+//! Watch coalescing: the watches of many clients on the same range share one watch at the cluster,
+//! if they have the same login. The cluster ends that watch when the login loses its permission.
 //!
 //! ```text
 //!   cluster ──one watch──► upstream ──► Watched ──────► Outbox ──► stream ──► client
@@ -113,11 +114,6 @@ impl Watches {
             self.counted(&mut watched.lock(), |state| state.publish(range, source, answer, all));
         let coalesced = receivers.saturating_sub(1) as u64;
         self.metrics.grpc_proxy_events_coalescing_total.add(coalesced);
-        self.forget_if_idle(range, watched);
-    }
-
-    fn separate_users(&self, range: &KeyRange, watched: &Mutex<Watched>, source: u64) {
-        self.counted(&mut watched.lock(), |state| state.separate_users(range, source));
         self.forget_if_idle(range, watched);
     }
 

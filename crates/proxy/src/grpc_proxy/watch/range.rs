@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 
 use super::events::{Batch, Kept, Options};
 use super::outbox::Outbox;
-use crate::grpc_proxy::users::{LIMIT_POLL, User};
+use crate::grpc_proxy::users::User;
 
 /// The bytes of recent events that a source keeps.
 const TAIL_BYTES: usize = 256 << 10;
@@ -266,25 +266,6 @@ impl Watched {
         receivers
     }
 
-    /// Detaches other users' receivers from a source, if their user or the source's user has a limit.
-    pub(super) fn separate_users(&mut self, range: &KeyRange, source: u64) {
-        let Some(source) = self.sources.iter_mut().find(|other| other.id == source) else { return };
-        let (user, header) = (source.user.clone(), source.header);
-        if source.receivers.values().any(|receiver| receiver.user.id() != user.id()) {
-            user.check_limit(LIMIT_POLL);
-            // Receivers are checked less often: there may be many, and their limits delay no other user.
-            source
-                .receivers
-                .values()
-                .for_each(|receiver| receiver.user.check_limit(10 * LIMIT_POLL));
-            source.end(
-                |receiver| !user.shares_with(&receiver.user),
-                |receiver| receiver.clone().park(range, header),
-            );
-            self.drop_idle();
-        }
-    }
-
     /// Merges each source into another one that can serve all of its receivers, if there is one.
     fn merge(&mut self, range: &KeyRange) {
         let mut position = 0;
@@ -431,10 +412,13 @@ impl Source {
                 let end = |receiver: &Receiver| receiver.outbox.end(RpcError::NoLeader);
                 self.end(|receiver| receiver.needs_leader, end);
             }
-            RpcError::InvalidAuthToken | RpcError::AuthOldRevision | RpcError::UserEmpty => {
-                // The client opens another stream, with a new token.
-                let error =
-                    RpcError::other(Code::Unavailable, "the token of this stream has expired");
+            RpcError::InvalidAuthToken
+            | RpcError::AuthOldRevision
+            | RpcError::UserEmpty
+            | RpcError::PermissionDenied => {
+                // The client opens another stream with a new token, and reports a refusal there.
+                let text = "the token of this stream has expired, or its permissions have changed";
+                let error = RpcError::other(Code::Unavailable, text);
                 self.end(is_of_user, |receiver| receiver.outbox.end(error.clone()));
             }
             error => self.end(is_of_user, |receiver| receiver.cancel(0, error.message())),

@@ -11,8 +11,9 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use super::Watches;
 use super::range::{Command, End, KeyRange, Plan, Watched};
 use crate::grpc_proxy::errors;
-use crate::grpc_proxy::users::LIMIT_POLL;
 
+/// How often a source that needs a progress notification asks for one.
+const PROGRESS_POLL: Duration = Duration::from_secs(1);
 /// The pause before a refused watch is retried.
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 
@@ -34,7 +35,7 @@ pub(super) async fn run(
             request = request.prev_kv();
         }
         let mut subscription = client.watch_after(request, &plan.header).with_reliable_progress();
-        let mut ticks = interval(LIMIT_POLL);
+        let mut ticks = interval(PROGRESS_POLL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let error = loop {
             tokio::select! {
@@ -51,7 +52,6 @@ pub(super) async fn run(
                     if watched.lock().advance(plan.id, subscription.progress_revision()) {
                         subscription.request_progress();
                     }
-                    watches.separate_users(&range, &watched, plan.id);
                 }
             }
         };
@@ -63,17 +63,6 @@ pub(super) async fn run(
             }
             Some(Error::Rpc(RpcError::Compacted)) => {
                 End::Compacted(subscription.compact_revision())
-            }
-            // Old members also say this about an expired token, but only to a watch.
-            Some(Error::Rpc(RpcError::PermissionDenied)) if plan.user.has_token() => {
-                let check =
-                    plan.user.clone().may_watch(range.key.clone(), range.end.clone(), 1, false);
-                let is_denied = check.await == Err(RpcError::PermissionDenied);
-                End::Failed(if is_denied {
-                    RpcError::PermissionDenied
-                } else {
-                    RpcError::InvalidAuthToken
-                })
             }
             Some(error) => {
                 let key = range.key.escape_ascii();

@@ -180,7 +180,8 @@ fn no_file_is_changed_or_created() {
     let before = listing(dir.as_ref());
     check(&format!(
         "--data-dir {dir} --auto-tls --peer-auto-tls --listen-peer-urls https://localhost:1 --log-outputs {dir}/log \
-         --access-log {dir}/access/log --backup-url {dir}/backup --encryption-key-file {dir}/keys"
+         --access-log {dir}/access/log --backup-url {dir}/backup --backup-key-file none \
+         --encryption-key-file {dir}/keys"
     ))
     .expect(&["is above the last entry"]);
     assert_eq!(listing(dir.as_ref()), before);

@@ -4,7 +4,11 @@
 
 /// Rows of the reference that are changed or removed, as the test in `tables.rs` prints them.
 #[allow(dead_code, reason = "the build script reads only the programs")]
-pub(super) const ROWS: &[&str] = &[];
+pub(super) const ROWS: &[&str] = &[
+    "configuration.md: `--client-crl-file` |  | text | ",
+    "configuration.md: `--cors` | `*` | list | `cors`",
+    "configuration.md: `--peer-crl-file` |  | text | ",
+];
 
 /// Documented programs that no longer compile or run, by their names in `programs.rs`.
 #[allow(dead_code, reason = "only the build script reads it")]

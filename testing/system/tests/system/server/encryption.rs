@@ -8,10 +8,11 @@ use retcd_api::raftpb::Entry;
 use retcd_storage::encryption::{Keys, parse_keys};
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal::{self, EntryRef, Wal};
-use retcd_testkit::fixture::{client_of, etcdctl_of};
+use retcd_testkit::fixture::{client_of, etcdctl, etcdctl_of};
+use retcd_testkit::wait::{equal, until_blocking};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Relay, TIMEOUT, Tool, binary, files_with, http,
-    skip,
+    CLUSTER_TIMEOUT, Cluster, Member, MemberPlan, Plan, Process, Relay, Server, TIMEOUT, Tool,
+    binary, files_with, http, real_etcd, server_binary, skip,
 };
 use tempfile::TempDir;
 
@@ -317,4 +318,63 @@ async fn a_plain_segment_after_an_encrypted_log_is_damage() {
     cluster.start_again(0);
     cluster.process(0).expect("an entry is not encrypted", TIMEOUT);
     assert!(!cluster.process(0).wait(TIMEOUT).success());
+}
+
+#[test]
+fn a_conversion_leaves_no_plain_file() {
+    let Some(etcd) = real_etcd() else { return };
+    let mut old = Member::start(&etcd.join("etcd"), &[]);
+    write_secrets(&etcdctl(&old.endpoint()));
+    old.process().terminate();
+    old.process().wait(TIMEOUT);
+    let (dir, file) = (old.data_dir(), KeyFile::new(&["1"]));
+    for leftover in
+        ["snap/0000000000000001.snap.db", "snap/tmp123", "snap/1.snap.broken", "wal/1.wal.broken"]
+    {
+        std::fs::copy(dir.join("member/snap/db"), dir.join("member").join(leftover)).unwrap();
+    }
+    let server = Server::new("default").with_data_dir(&dir);
+    let member = Member::start_as(server, &server_binary(), &[&file.flag()]);
+    until_blocking(TIMEOUT, || equal(&files_with(&dir, &SECRETS[..1]), &Vec::new()));
+    assert_secrets(&etcdctl(&member.endpoint()));
+    assert!(dir.join("member/origin.json").exists(), "a rollback still knows its etcd");
+}
+
+#[test]
+fn plain_files_of_a_self_repair_are_neither_deleted_nor_ignored() {
+    let file = KeyFile::new(&["1"]);
+    for is_encrypted in [true, false] {
+        let flags = if is_encrypted { file.flag() } else { "--self-heal".to_owned() };
+        let mut old = Member::start(&server_binary(), &[&flags]);
+        write_secrets(&etcdctl(&old.endpoint()));
+        old.process().terminate();
+        old.process().wait(TIMEOUT);
+        let (dir, aside) = (old.data_dir(), old.data_dir().join("member.damaged"));
+        std::fs::rename(dir.join("member"), &aside).unwrap();
+        let server = Server::new("default").with_data_dir(&dir);
+        let mut process = Process::spawn(server.single_member(&server_binary()).arg(file.flag()));
+        let line =
+            if is_encrypted { "ready to serve" } else { "member.damaged has unencrypted data" };
+        process.expect(line, TIMEOUT);
+        assert!(is_encrypted || !process.wait(TIMEOUT).success());
+        assert!(aside.join("snap/db").exists());
+    }
+}
+
+#[tokio::test]
+async fn a_self_repair_at_the_first_start_with_a_key_leaves_no_plain_file() {
+    let file = KeyFile::new(&["none"]);
+    let mut cluster = Cluster::start(Plan::of(vec![file.member(); 3])).await;
+    write_secrets(&etcdctl_of(&cluster, 2));
+    cluster.stop(2).await;
+    let dir = cluster.data_dir(2);
+    let database = dir.join("member/snap/db");
+    let size = usize::try_from(database.metadata().unwrap().len()).unwrap();
+    std::fs::write(&database, vec![1; size]).unwrap();
+    cluster.leader_among(&[0, 1]).await;
+    file.set(&["1"]);
+    cluster.start_again(2);
+    cluster.process(2).expect("removed a leftover", CLUSTER_TIMEOUT * 2);
+    assert_eq!(files_with(&dir, &SECRETS[..1]), Vec::<String>::new());
+    assert_secrets(&etcdctl_of(&cluster, 2));
 }

@@ -364,11 +364,12 @@ fn a_flag_disables_the_gateway() {
 }
 
 #[test]
-fn cors_allows_all_origins_by_default() {
+fn a_star_allows_all_origins() {
     for server in servers() {
-        let member = start(&server);
+        let member = Member::start(&server, &["--cors=*"]);
         for request in [&["--request", "OPTIONS"][..], &["--data-binary", "{}"]] {
-            let response = curl(&member, "/v3/kv/range", request);
+            let request = [request, &["--header", "Origin: http://page.example"]].concat();
+            let response = curl(&member, "/v3/kv/range", &request);
             assert_eq!(response.header("access-control-allow-origin"), Some("*"));
         }
     }

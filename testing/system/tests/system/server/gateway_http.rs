@@ -5,9 +5,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-use retcd_testkit::http::{Response, curl, metric};
+use retcd_testkit::http::{Request, Response, curl, metric};
 use retcd_testkit::wait::{ensure, until_blocking};
-use retcd_testkit::{CLUSTER_TIMEOUT, Member, Port, TIMEOUT, server_binary, skip_without};
+use retcd_testkit::{CLUSTER_TIMEOUT, Member, Port, Server, TIMEOUT, server_binary, skip_without};
 use serde_json::{Value, json};
 
 #[track_caller]
@@ -25,16 +25,20 @@ fn base(member: &Member) -> String {
 }
 
 /// A minimal WebSocket client: its messages are short, and it does not respond to pings.
-struct WebSocket(TcpStream);
+pub(super) struct WebSocket(TcpStream);
 
 impl WebSocket {
     fn open(endpoint: &str, path: &str) -> Self {
+        Self::open_with(endpoint, path, "")
+    }
+
+    pub(super) fn open_with(endpoint: &str, path: &str, headers: &str) -> Self {
         let mut stream = TcpStream::connect(endpoint).expect("the member listens");
         stream.set_read_timeout(Some(CLUSTER_TIMEOUT)).expect("a time limit can be set");
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+             {headers}Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         )
         .expect("the member reads");
         let mut head = Vec::new();
@@ -50,7 +54,7 @@ impl WebSocket {
     }
 
     /// Sends a frame with a mask of zeros, which leaves the bytes as they are.
-    fn send(&mut self, opcode: u8, payload: &[u8]) {
+    pub(super) fn send(&mut self, opcode: u8, payload: &[u8]) {
         let length = u8::try_from(payload.len()).ok().filter(|length| *length < 126);
         let head = [0x80 | opcode, 0x80 | length.expect("a short message"), 0, 0, 0, 0];
         self.0.write_all(&[&head, payload].concat()).expect("the member reads");
@@ -74,7 +78,7 @@ impl WebSocket {
     }
 
     #[track_caller]
-    fn next_json(&mut self) -> Value {
+    pub(super) fn next_json(&mut self) -> Value {
         let (opcode, payload) = self.next();
         assert_eq!(opcode, 1, "{}", String::from_utf8_lossy(&payload));
         serde_json::from_slice(&payload).expect("a message is JSON")
@@ -183,7 +187,43 @@ fn only_listed_hosts_and_origins_are_allowed() {
         Some("http://page.example")
     );
     let other = put_with("Origin: http://other.example");
-    assert_eq!((other.status, other.header(allowed)), (200, None));
+    assert_eq!((other.status, other.header(allowed)), (403, None));
+}
+
+#[test]
+fn pages_of_other_origins_are_refused_on_every_port() {
+    let (server, metrics) = (Server::new("m"), Port::reserve());
+    let [client, peer, metrics_endpoint] =
+        [&server.client, &server.peer, &metrics].map(Port::address);
+    let flags = [
+        format!("--listen-metrics-urls=http://{metrics_endpoint}"),
+        "--advertise-client-urls=http://member.example:1".to_owned(),
+    ];
+    let _member = Member::start_as(server, &server_binary(), &[&flags[0], &flags[1]]);
+    let status = |endpoint: &str, method, path, headers: &str| {
+        let request = Request { headers, body: r#"{"key":"Zm9v"}"#, ..Request::new(method, path) };
+        let response = request.send(endpoint).unwrap();
+        assert_eq!(response.header("access-control-allow-origin"), None);
+        response.status
+    };
+    let page = |host: &str| format!("Host: {host}\r\nOrigin: http://{host}\r\n");
+    for own in ["", &page(&client), &page("localhost:1"), &page("member.example:1")] {
+        assert_eq!(status(&client, "POST", "/v3/kv/put", own), 200, "{own}");
+    }
+    for other in ["Origin: http://site.example\r\n", "Origin: null\r\n", &page("site.example:1")] {
+        for (endpoint, method, path) in [
+            (&client, "POST", "/v3/kv/put"),
+            (&client, "OPTIONS", "/v3/kv/put"),
+            (&client, "GET", "/v3/watch"),
+            (&metrics_endpoint, "GET", "/metrics"),
+            (&peer, "POST", "/raft"),
+        ] {
+            assert_eq!(status(endpoint, method, path, other), 403, "{path}, {other}");
+        }
+    }
+    assert_eq!(status(&peer, "GET", "/raft/stream/message/1", "Accept-Language: en\r\n"), 403);
+    let over_http2 = ["--http2-prior-knowledge", "--header", "Origin: null", "--data-binary", "{}"];
+    assert_eq!(curl(&format!("http://{client}/v3/kv/range"), &over_http2).unwrap().status, 403);
 }
 
 #[test]

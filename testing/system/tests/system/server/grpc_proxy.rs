@@ -1,10 +1,13 @@
 //! `etcd grpc-proxy` in front of real members: shared watches, cached reads, users, registration, health.
 
+use std::future::poll_fn;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{AuthenticateRequest, WatchResponse};
+use retcd_api::v3electionpb::{LeaderKey, LeaderRequest};
 use retcd_client::{Client, Error, Get, Put, Subscription, Watch};
 use retcd_testkit::fixture::client;
 use retcd_testkit::wait::{ensure, equal, until, until_blocking};
@@ -249,6 +252,58 @@ fn a_namespace_hides_all_other_keys() {
     assert_eq!(proxied.expect(&["get", "", "--from-key"]), "color\nred\n");
     let mut watch = proxied.spawn(&["watch", "", "--prefix", "--rev=1"]);
     assert_eq!(watch.expect("color", TIMEOUT), "color\n");
+}
+
+#[tokio::test]
+async fn calls_that_a_namespace_cannot_confine_are_refused() {
+    let (member, proxy) = start(&["--namespace=app/"]);
+    let (proxied, direct) = (client(&proxy.endpoint()), client(&member.endpoint()));
+    let lease = direct.grant_lease(600).await.unwrap().id;
+    direct.put(Put::new("other/db", "secret").lease(lease)).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    for line in [
+        "history other/db",
+        "history other/db --restore 2",
+        &format!("snapshot save {}/db", dir.path().display()),
+        "compaction 2",
+        "lease list",
+        &format!("lease revoke {:x}", lease.0),
+        "role add all",
+    ] {
+        let outcome = proxy.etcdctl().run(&line.split(' ').collect::<Vec<_>>());
+        assert_ne!(outcome.code, 0, "{line}");
+    }
+    for command in [&["tree"][..], &["endpoint", "health"], &["member", "list"]] {
+        assert!(!proxy.etcdctl().expect(command).contains("other"));
+    }
+    let key = LeaderKey { name: "other".into(), key: "other/db".into(), rev: 2, lease: lease.0 };
+    for refusal in [
+        proxied.unlock("other/db").await.err(),
+        proxied.proclaim(key.clone(), "changed").await.err(),
+        proxied.resign(key).await.err(),
+        proxied.leader("other").await.err(),
+        proxied.campaign("other", 0xdb, "changed").await.err(),
+        proxied.lock("other", 0xdb).await.err(),
+    ] {
+        assert!(refusal.unwrap().to_string().contains("outside of the gRPC proxy's namespace"));
+    }
+    let request = LeaderRequest { name: "other".into() }.encode_to_vec();
+    let mut leaders = proxied.stream_encoded("/v3electionpb.Election/Observe", &request).await;
+    if let Ok(leaders) = &mut leaders {
+        assert!(poll_fn(|context| leaders.poll_next(context)).await.unwrap().is_err());
+    }
+    assert_eq!(direct.range(Get::key("other/db")).await.unwrap().kvs[0].value, "secret");
+
+    // Queues have the names that they have through etcd's proxy.
+    let lease = proxied.grant_lease(600).await.unwrap().id;
+    let leader = proxied.campaign("election", lease, "me").await.unwrap().leader.unwrap();
+    proxied.proclaim(leader, "still me").await.unwrap();
+    for client in [&proxied, &direct] {
+        assert_eq!(client.leader("election").await.unwrap().kv.unwrap().value, "still me");
+    }
+    proxied.unlock(proxied.lock("lock", lease).await.unwrap().key).await.unwrap();
+    proxied.put(Put::new("own", "1").lease(lease)).await.unwrap();
+    proxied.lease_revoke(lease).await.unwrap();
 }
 
 #[test]

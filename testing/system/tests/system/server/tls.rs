@@ -153,6 +153,38 @@ fn revoked_certificates_are_refused_without_a_restart() {
 }
 
 #[test]
+fn a_revocation_ends_the_open_connections_of_that_certificate() {
+    let lists = Authority::new();
+    lists.revoke(&[]);
+    let mut server = TlsMember::start(&[&format!("--client-crl-file={}", lists.file("crl"))]);
+    let serial = server.authority.sign(CLIENT, &[]);
+    server.authority.sign("other", &[]);
+    let [revoked, other] = [CLIENT, "other"].map(|name| server.etcdctl(&binary("etcdctl"), name));
+    other.expect(&["put", "foo", "earlier"]);
+    let url = format!("{}/v3/watch", server.url());
+    let request = r#"{"create_request":{"key":"Zm9v","start_revision":1}}"#;
+    let mut gateway =
+        Process::spawn(&mut server.curl_command(&["-N", "--http1.1", "-d", request, &url]));
+    gateway.expect("events", TIMEOUT);
+    let [mut watch, mut control] =
+        [&revoked, &other].map(|it| it.spawn(&["watch", "foo", "--rev=1"]));
+    watch.expect("earlier", TIMEOUT);
+    control.expect("earlier", TIMEOUT);
+
+    lists.revoke(&[serial]);
+    for _ in 0..2 {
+        server
+            .member
+            .process()
+            .expect("closing a connection whose certificate is revoked", TIMEOUT);
+    }
+    other.expect(&["put", "foo", "later"]);
+    control.expect("later", TIMEOUT);
+    assert!(!gateway.wait(TIMEOUT).success() && !watch.wait(TIMEOUT).success());
+    assert!(!gateway.last_lines(9).contains("bGF0ZXI=") && !watch.last_lines(9).contains("later"));
+}
+
+#[test]
 fn an_unusable_revocation_list_is_reported_at_the_start() {
     if !is_ours() {
         return skip("etcd reads the list only for a connection");

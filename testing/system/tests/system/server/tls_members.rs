@@ -172,10 +172,7 @@ async fn members_with_unknown_certificates_are_refused() {
     let unknown = "certificate signed by unknown authority";
     expect_rejected(&authority, &foreign, &[], unknown).await;
     // A self-signed certificate is refused, too.
-    let self_made = [
-        format!("--peer-trusted-ca-file={}", authority.file("ca.crt")),
-        "--peer-auto-tls".to_owned(),
-    ];
+    let self_made = ["--peer-auto-tls".to_owned()];
     expect_rejected(&authority, &self_made, &[], "tls: failed to verify certificate").await;
 }
 
@@ -208,4 +205,25 @@ async fn revoked_peer_certificates_are_refused() {
     let crl = format!("--peer-crl-file={}", authority.file("crl"));
     let reason = format!("transport: certificate serial {serial:02x} revoked");
     expect_rejected(&authority, &flags(&authority, "revoked"), &[&crl], &reason).await;
+}
+
+#[tokio::test]
+async fn a_revoked_member_loses_its_connections_in_both_directions() {
+    let authority = Authority::new();
+    authority.sign("peer", LOOPBACK);
+    let serial = authority.sign("revoked", LOOPBACK);
+    authority.revoke(&[]);
+    let crl = format!("--peer-crl-file={}", authority.file("crl"));
+    let member = plan(&server_binary(), &flags(&authority, "peer"), &[&crl]);
+    let revoked = plan(&server_binary(), &flags(&authority, "revoked"), &[]);
+    let mut cluster = Cluster::start(Plan::of(vec![member.clone(), member, revoked])).await;
+    cluster.leader().await;
+    authority.revoke(&[serial]);
+    let metric = |it: &Cluster, name| retcd_testkit::http::metric(&it.endpoint(2), name);
+    cluster.until("it has no leader", async |it| metric(it, "etcd_server_has_leader") == 0).await;
+    let leader = cluster.leader_among(&[0, 1]).await;
+    put(&cluster, leader, "later").await;
+    // The others keep dialling it.
+    cluster.process(leader).expect(&format!("certificate serial {serial:02x} revoked"), TIMEOUT);
+    assert_eq!(metric(&cluster, "etcd_debugging_mvcc_keys_total"), 0);
 }

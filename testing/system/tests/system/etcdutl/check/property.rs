@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::{last_file, listing, start, stop};
 
 /// Added to the command line. `DIR` is the seed's directory, with the files `key` and `text`.
-const SETTINGS: [&str; 27] = [
+const SETTINGS: [&str; 28] = [
     "--hold-cluster-version",
     "--force-new-cluster",
     "--self-heal=false",
@@ -30,6 +30,7 @@ const SETTINGS: [&str; 27] = [
     "--encryption-key-file=DIR/text",
     "--backup-url=DIR/backup --backup-key-file=DIR/key",
     "--backup-url=DIR/backup --backup-key-file=DIR/text",
+    "--backup-url=DIR/backup",
     "--access-log=DIR/access/log",
     "--access-log=DIR/text/log",
     "--auth-file=DIR/text",
