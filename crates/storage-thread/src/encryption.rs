@@ -16,7 +16,7 @@ use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 use retcd_telemetry::metrics::Metrics;
 
-use crate::leftovers::{self, PlainLeftover};
+use crate::leftovers;
 
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between runs of the key command. A key service may meter its calls.
@@ -35,8 +35,6 @@ pub enum Error {
     Wal(#[from] wal::Error),
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    #[error(transparent)]
-    Leftover(#[from] PlainLeftover),
 }
 
 /// What [`Encryption::load`] needs to know about the member.
@@ -53,7 +51,6 @@ pub struct Settings<'a> {
 pub struct Encryption {
     pub keys: Keys,
     source: Option<Source>,
-    layout: Option<Layout>,
     /// Why the last attempt to read the keys has failed.
     pub problem: Mutex<Option<String>>,
     /// Former keys that files may still be encrypted with.
@@ -64,6 +61,8 @@ pub struct Encryption {
     pub needs_entries: AtomicBool,
     /// Key rotation may purge log entries up to this index. An arbiter must keep the entries that other members lack.
     pub purgeable_index: AtomicU64,
+    /// No self-repair is in progress, so the member has all data without its leftovers.
+    pub is_repaired: AtomicBool,
 }
 
 impl Encryption {
@@ -80,13 +79,11 @@ impl Encryption {
         let encryption = Encryption {
             keys,
             source,
-            layout: Some(layout.clone()),
             purgeable_index: AtomicU64::new(if holds_keys { u64::MAX } else { 0 }),
             ..Encryption::default()
         };
         encryption.add_former(former);
         if encryption.is_on() {
-            leftovers::check_set_aside(layout, &encryption.keys)?;
             tracing::info!(key_id = %encryption.keys.current(), "new data is encrypted");
         }
         Ok(encryption)
@@ -116,11 +113,25 @@ impl Encryption {
         self.keys.set_all_encrypted(self.is_on() && !former.contains(&KeyId::NONE));
     }
 
-    /// Records that all files use only the given key, unless the [current](Self::current) key has changed since.
-    pub(crate) fn note_completion(&self, (id, changes): (KeyId, u64), layout: &Layout) {
-        if id != KeyId::NONE {
-            leftovers::remove_copies(layout);
+    /// Removes the leftovers that the current key does not cover. Returns false if that has to wait
+    /// for a self-repair.
+    pub(crate) fn remove_leftovers(&self, layout: &Layout) -> std::io::Result<bool> {
+        let found = if self.is_on() { leftovers::find(layout, &self.keys) } else { Vec::new() };
+        if !found.is_empty() && !self.is_repaired.load(Ordering::Relaxed) {
+            return Ok(false);
         }
+        for leftover in found {
+            let path = leftover.display();
+            leftovers::remove(&leftover).inspect_err(|error| {
+                tracing::error!(%path, %error, "cannot remove a leftover that may be unencrypted");
+            })?;
+            tracing::info!(%path, "removed a leftover that the current key does not cover");
+        }
+        Ok(true)
+    }
+
+    /// Records that all files use only the given key, unless the [current](Self::current) key has changed since.
+    pub(crate) fn note_completion(&self, (id, changes): (KeyId, u64)) {
         let mut former = self.former.lock();
         if changes != self.changes.load(Ordering::Relaxed) {
             return;
@@ -153,24 +164,8 @@ impl Encryption {
         }
     }
 
-    fn check_leftovers(&self) -> Result<(), String> {
-        let check = |layout| leftovers::check_set_aside(layout, &self.keys);
-        self.layout.as_ref().map_or(Ok(()), check).map_err(|error| error.to_string())
-    }
-
-    /// Removes unencrypted files that a self-repair has set aside at this start. The repair must
-    /// be complete, so that the member has all data again.
-    pub fn remove_plain_set_aside(&self) {
-        if let Some(layout) = self.layout.as_ref().filter(|_| self.is_on()) {
-            leftovers::remove_plain_set_aside(layout, &self.keys);
-        }
-    }
-
-    /// Adopts reloaded keys, unless the next start would fail with them.
+    /// Adopts reloaded keys, unless they lack a key that the next start would need.
     fn take(&self, list: &KeyList) -> Result<(), String> {
-        if !self.is_on() && list.current() != KeyId::NONE {
-            self.check_leftovers()?;
-        }
         let (mut former, current) = (self.former.lock(), self.keys.current());
         check_needed_keys(list, &former, current)?;
         self.keys.set(list);

@@ -2,6 +2,7 @@
 //!
 //! 1. The log starts a new segment by itself. Once a Raft snapshot lies in it, the older segments and snapshot files are removed.
 //! 2. The database is rewritten in place, or defragmented if it has held unencrypted entries.
+//! 3. [Leftovers](crate::leftovers) are removed.
 //!
 //! The log comes first: older releases refuse an encrypted database, and must not start on an encrypted log either.
 
@@ -23,8 +24,8 @@ use crate::encryption::Encryption;
 const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// The polling interval while waiting for entries, readers or free space.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The pause after a failed defragmentation.
-const DEFRAGMENTATION_PAUSE: Duration = Duration::from_secs(60);
+/// The pause after a failed defragmentation or removal.
+const FAILURE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The action that the key rotation needs from the storage thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,8 +70,8 @@ impl Rekeying {
         }
         let current = self.encryption.current();
         if self.log_key == Some(current) && backend.key_ids() == [current.0] {
-            if !std::mem::replace(&mut self.is_done, true) {
-                self.encryption.note_completion(current, layout);
+            if !self.is_done {
+                self.finish(current, layout);
             }
             return Ok(Need::Nothing);
         }
@@ -84,13 +85,24 @@ impl Rekeying {
         match backend.rekey_step() {
             Ok(Rekeyed::All | Rekeyed::Partly) => self.due = Instant::now() + STEP_PAUSE,
             Ok(Rekeyed::NeedsDefragmentation) if Instant::now() >= self.defragmentation_due => {
-                self.defragmentation_due = Instant::now() + DEFRAGMENTATION_PAUSE;
+                self.defragmentation_due = Instant::now() + FAILURE_PAUSE;
                 return Ok(Need::Defragmentation);
             }
             Err(error) if !error.is_shortage() => return Err(error.into()),
             Ok(Rekeyed::Pinned | Rekeyed::NeedsDefragmentation) | Err(_) => {}
         }
         Ok(Need::Nothing)
+    }
+
+    fn finish(&mut self, current: (KeyId, u64), layout: &Layout) {
+        match self.encryption.remove_leftovers(layout) {
+            Ok(true) => {
+                self.is_done = true;
+                self.encryption.note_completion(current);
+            }
+            Ok(false) => self.due = Instant::now() + POLL_INTERVAL,
+            Err(_) => self.due = Instant::now() + FAILURE_PAUSE,
+        }
     }
 
     /// Purges the segments that use former keys, as far as the log has released them. After a failure a later step retries.

@@ -5,6 +5,7 @@
 //! [`retcd_startup::replacement`] has those before the start.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use retcd_config::Config;
@@ -103,12 +104,10 @@ async fn ask_leader(repair: &SelfRepair, request: VacancyRequest) -> Vacancy {
 }
 
 /// Finishes the plan, then keeps removing unstarted learners that have this member's peer URL.
-pub(crate) async fn settle(repair: &SelfRepair, encryption: Arc<Encryption>) {
+pub(crate) async fn settle(repair: &SelfRepair, encryption: &Encryption) {
     finish(repair).await;
     let SelfRepair { node, reader, config, .. } = repair;
-    if encryption.is_on() {
-        let _ = tokio::task::spawn_blocking(move || encryption.remove_plain_set_aside()).await;
-    }
+    encryption.is_repaired.store(true, Ordering::Relaxed);
     let stray = || replacement::stray_learner(node.local.member_id(), &reader.members());
     loop {
         tokio::time::sleep(config.election_timeout).await;

@@ -43,7 +43,7 @@ const TASKS: &[Task] = &[
     task(NotShadow, |s| versions::monitor(&s.node, &s.reader, &s.config).boxed()),
     task(NotShadow, |s| versions::monitor_downgrade(&s.node, &s.reader, &s.config).boxed()),
     task(NotShadow, |s| list_repair::run(&s.node, &s.reader).boxed()),
-    task(All, |s| self_repair::settle(&s.self_repair, s.encryption.clone()).boxed()),
+    task(All, |s| self_repair::settle(&s.self_repair, &s.encryption).boxed()),
     task(All, |s| admission::warn_about_open_port(&s.calls).boxed()),
     // Maintenance.
     task(NotShadow, |s| auto_compaction::run(&s.node, &s.reader, &s.config).boxed()),

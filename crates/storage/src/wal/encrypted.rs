@@ -40,11 +40,6 @@ pub fn check_keys(fs: &dyn Fs, dir: &Path, keys: &Keys) -> Result<Vec<KeyId>, Er
     segment_keys(fs, dir).into_iter().filter_map(check).collect()
 }
 
-/// Whether a segment is known to have unencrypted entries.
-pub fn has_plain_segment(fs: &dyn Fs, dir: &Path) -> bool {
-    segment_keys(fs, dir).into_iter().any(|(_, id)| id.is_ok_and(|id| id == Some(KeyId::NONE)))
-}
-
 /// Result of [`purge_former_keys`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FormerKeys {

@@ -49,9 +49,7 @@ mod separator;
 pub mod unused_mark;
 mod writer;
 
-pub use encrypted::{
-    FormerKeys, check_encrypted_after, check_keys, has_plain_segment, purge_former_keys,
-};
+pub use encrypted::{FormerKeys, check_encrypted_after, check_keys, purge_former_keys};
 pub use error::{Error, Operation};
 pub use excerpt::{Excerpt, ExcerptReader};
 pub use preparation::Shortage;

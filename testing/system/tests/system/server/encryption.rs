@@ -11,8 +11,8 @@ use retcd_storage::wal::{self, EntryRef, Wal};
 use retcd_testkit::fixture::{client_of, etcdctl, etcdctl_of};
 use retcd_testkit::wait::{equal, until_blocking};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, Member, MemberPlan, Plan, Process, Relay, Server, TIMEOUT, Tool,
-    binary, files_with, http, real_etcd, server_binary, skip,
+    CLUSTER_TIMEOUT, Cluster, Member, MemberPlan, Plan, Relay, Server, TIMEOUT, Tool, binary,
+    files_with, http, real_etcd, server_binary, skip,
 };
 use tempfile::TempDir;
 
@@ -223,7 +223,10 @@ async fn etcdutl_reads_and_makes_encrypted_directories() {
     }
     let (file, work) = (KeyFile::new(&["1"]), tempfile::tempdir().unwrap());
     let backup = format!("--backup-url={}/backup", work.path().display());
-    let mut cluster = Cluster::start(Plan::of(vec![file.member().with_args(&[&backup])])).await;
+    let mut cluster = Cluster::start(Plan::of(vec![
+        file.member().with_args(&[&backup, "--backup-key-file=none"]),
+    ]))
+    .await;
     let etcdctl = etcdctl_of(&cluster, 0);
     write_secrets(&etcdctl);
     etcdctl.expect(&["snapshot", "save", &format!("{}/snapshot", work.path().display())]);
@@ -341,23 +344,23 @@ fn a_conversion_leaves_no_plain_file() {
 }
 
 #[test]
-fn plain_files_of_a_self_repair_are_neither_deleted_nor_ignored() {
-    let file = KeyFile::new(&["1"]);
-    for is_encrypted in [true, false] {
-        let flags = if is_encrypted { file.flag() } else { "--self-heal".to_owned() };
-        let mut old = Member::start(&server_binary(), &[&flags]);
-        write_secrets(&etcdctl(&old.endpoint()));
-        old.process().terminate();
-        old.process().wait(TIMEOUT);
-        let (dir, aside) = (old.data_dir(), old.data_dir().join("member.damaged"));
-        std::fs::rename(dir.join("member"), &aside).unwrap();
+fn files_of_a_self_repair_stay_only_while_they_have_the_current_key() {
+    for (before, is_kept) in [("none", false), ("2", false), ("1", true)] {
+        let file = KeyFile::new(&[before]);
+        let mut member = Member::start(&server_binary(), &[&file.flag()]);
+        write_secrets(&etcdctl(&member.endpoint()));
+        member.process().terminate();
+        member.process().wait(TIMEOUT);
+        let (dir, aside) = (member.data_dir(), member.data_dir().join("member.damaged"));
+        let copied = Command::new("cp").arg("-a").arg(dir.join("member")).arg(&aside).status();
+        assert!(copied.unwrap().success());
+        let torn = dir.join("member/wal/1.wal.broken");
+        std::fs::write(&torn, "").unwrap();
+        file.set(&["1", "2"]);
         let server = Server::new("default").with_data_dir(&dir);
-        let mut process = Process::spawn(server.single_member(&server_binary()).arg(file.flag()));
-        let line =
-            if is_encrypted { "ready to serve" } else { "member.damaged has unencrypted data" };
-        process.expect(line, TIMEOUT);
-        assert!(is_encrypted || !process.wait(TIMEOUT).success());
-        assert!(aside.join("snap/db").exists());
+        let member = Member::start_as(server, &server_binary(), &[&file.flag()]);
+        until_blocking(TIMEOUT, || equal(&[torn.exists(), aside.exists()], &[false, is_kept]));
+        assert_secrets(&etcdctl(&member.endpoint()));
     }
 }
 
