@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::error::Error;
 use super::flags::Known;
-use super::safeguards;
 use super::secrets::shown;
 use super::settings::Settings;
 use super::warnings::Warning;
@@ -32,9 +31,6 @@ pub(super) fn read(
             continue;
         }
         let Some(known) = known.get(name) else {
-            if let Some(flag) = safeguards::spelled_as(name) {
-                errors.push(Error::MisspelledVariable(name.clone(), Known::Flag(flag).variable()));
-            }
             settings.warnings.push(Warning::VariableUnknown(name.clone()));
             continue;
         };

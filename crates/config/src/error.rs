@@ -98,7 +98,7 @@ pub enum Error {
     #[error("--{flag} needs --{ca_flag}, or a certificate of any public CA would be accepted")]
     NoAuthority { flag: &'static str, ca_flag: &'static str },
     #[error(
-        "the data directory is encrypted, but the backup would not be: set --backup-key-file to a file with another key, or to `none` for a plain backup"
+        "this member has keys for encryption at rest, but the backup would not be encrypted: set --backup-key-file to a file with another key, or to `none` for a plain backup"
     )]
     PlainBackup,
     #[error("--{0} needs --{1}")]

@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use super::error::Error;
-use super::flags::{FILE_KEYS_WITHOUT_MEANING, FLAGS, IGNORED, Known, OLD_NAMES};
+use super::flags::{FILE_KEYS_WITHOUT_MEANING, FLAGS, Flag, IGNORED, Known, OLD_NAMES};
 use super::safeguards;
 use super::settings::Settings;
 use super::value::ValueType;
@@ -103,12 +103,14 @@ fn check_ignored(path: &str, node: &Node, settings: &Settings, errors: &mut Vec<
         for (key, node) in map.iter() {
             check_ignored(format!("{path}.{key}").trim_start_matches('.'), node, settings, errors);
         }
-    } else if let Some(flag) = safeguards::named_by(path) {
-        let mut ignored = Settings::default();
-        if set(&mut ignored, Known::Flag(flag), path, node).is_err()
-            || safeguards::is_lost(flag, &ignored, settings)
-        {
-            errors.push(Error::MisplacedKey { found: path.to_owned(), key: flag.file_key });
+    } else if let named @ [.., likely] = &safeguards::named_by(path)[..] {
+        let is_lost = |flag: &&'static Flag| {
+            let mut ignored = Settings::default();
+            set(&mut ignored, Known::Flag(flag), path, node).is_err()
+                || safeguards::is_lost(flag, &ignored, settings)
+        };
+        if named.iter().all(is_lost) {
+            errors.push(Error::MisplacedKey { found: path.to_owned(), key: likely.file_key });
         }
     } else if safeguards::is_suspect(path) && !is_off {
         errors.push(Error::UnknownSecurityKey(path.to_owned()));

@@ -83,7 +83,8 @@ pub(super) fn read(sources: &Sources<'_>, errors: &mut Vec<Error>) -> Result<Rea
     if let Some(path) = file_path(&settings, sources) {
         let (flags, mut variables) = (std::mem::take(&mut settings), Settings::default());
         let mut of_safeguards = sources.variables.clone();
-        of_safeguards.retain(|name, _| safeguards::spelled_as(name).is_some());
+        of_safeguards
+            .retain(|name, _| safeguards::all().any(|it| Known::Flag(it).variable() == *name));
         environment::read(&of_safeguards, &BTreeSet::new(), &mut variables, errors);
         let bytes = (sources.read_file)(&path)
             .map_err(|source| Error::FileUnreadable { path: path.clone(), source })?;
@@ -91,12 +92,14 @@ pub(super) fn read(sources: &Sources<'_>, errors: &mut Vec<Error>) -> Result<Rea
         errors.extend(
             [flags, variables].iter().flat_map(|it| safeguards::beside_file(it, &settings)),
         );
+        errors.extend(safeguards::misspelled_variables(&sources.variables, &settings));
         settings.warnings.push(Warning::FileLoaded(path));
         return Ok(Read::Settings(settings, Origin::File));
     }
     let shadowing: BTreeSet<String> =
         command_line.given.iter().map(|(known, _)| known.variable()).collect();
     environment::read(&sources.variables, &shadowing, &mut settings, errors);
+    errors.extend(safeguards::misspelled_variables(&sources.variables, &settings));
     Ok(Read::Settings(settings, Origin::Flags))
 }
 

@@ -3,8 +3,10 @@
 //! As in etcd, a configuration file overrides all flags and variables, and its unknown keys have no
 //! effect. A start fails instead if that would drop a security setting or one of retcd's own.
 
+use std::collections::BTreeMap;
+
 use super::error::Error;
-use super::flags::{Category, FLAGS, Flag};
+use super::flags::{Category, FLAGS, Flag, Known};
 use super::settings::Settings;
 
 /// Security settings without which a member accepts no more than with them.
@@ -20,7 +22,7 @@ const NO_PROTECTION: [&str; 7] = [
 
 pub(super) fn all() -> impl Iterator<Item = &'static Flag> {
     FLAGS.iter().filter(|flag| {
-        matches!(flag.category, Category::Own | Category::Security)
+        matches!(flag.category, Category::Own | Category::Security | Category::Auth)
             && !NO_PROTECTION.contains(&flag.name)
     })
 }
@@ -41,16 +43,45 @@ pub(super) fn beside_file(ignored: &Settings, file: &Settings) -> Vec<Error> {
     lost.map(|flag| Error::IgnoredSafeguard { flag: flag.name, key: flag.file_key }).collect()
 }
 
-/// The safeguard that an unknown key of the file names, in another section or spelling.
-pub(super) fn named_by(path: &str) -> Option<&'static Flag> {
+/// The errors for unknown variables that ask for a protection which `settings` lack.
+pub(super) fn misspelled_variables(
+    variables: &BTreeMap<String, String>,
+    settings: &Settings,
+) -> Vec<Error> {
+    let is_encrypted =
+        ["encryption-key-file", "encryption-key-command"].iter().any(|it| settings.is_given(it));
+    let given =
+        variables.iter().filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty());
+    let lost = given.filter_map(|(name, _)| {
+        let encryption = (name.starts_with("ETCD_ENCRYPT") && !is_encrypted)
+            .then(|| Flag::named("encryption-key-file"));
+        let flag = spelled_as(name).or(encryption).filter(|flag| !settings.is_given(flag.name))?;
+        let variable = Known::Flag(flag).variable();
+        (variable != *name).then(|| Error::MisspelledVariable(name.clone(), variable))
+    });
+    lost.collect()
+}
+
+/// The safeguards that an unknown key of the file may name, in another section or spelling. The
+/// most likely one is the last.
+pub(super) fn named_by(path: &str) -> Vec<&'static Flag> {
+    if let Some(flag) = spelled_as(path) {
+        return vec![flag];
+    }
     let last = |path: &str| letters(path.rsplit('.').next().unwrap_or(path));
-    let is_of_peers = letters(path).contains("peer");
-    let named = all().filter(|flag| [flag.name, flag.file_key].map(last).contains(&last(path)));
-    spelled_as(path).or_else(|| named.max_by_key(|it| it.name.starts_with("peer-") == is_of_peers))
+    let is_named = |flag: &&Flag| [flag.name, flag.file_key].map(last).contains(&last(path));
+    let mut named: Vec<_> = all().filter(is_named).collect();
+    let section = letters(path.rsplit_once('.').unwrap_or_default().0);
+    named.sort_by_key(|flag| flag.name.starts_with("peer-") == section.contains("peer"));
+    // A section that names no port may be a YAML anchor for either of them.
+    if section.contains("peer") || section.contains("client") {
+        named.drain(..named.len().saturating_sub(1));
+    }
+    named
 }
 
 /// The safeguard whose name differs from this key or variable only in case and separators.
-pub(super) fn spelled_as(name: &str) -> Option<&'static Flag> {
+fn spelled_as(name: &str) -> Option<&'static Flag> {
     all().find(|flag| letters(flag.name) == letters(name))
 }
 

@@ -924,6 +924,7 @@ fn a_variable_beside_a_file_is_accepted_if_no_protection_is_lost() {
         ("ETCD_HOST_WHITELIST", "a", "host-whitelist: b", true),
         ("ETCD_ENCRYPTION_KEYFILE", "key", "", false),
         ("ETCD_AUTO_TLS", "true", "", true),
+        ("ETCD_AUTH_TOKEN_TTL", "5", "", false),
         ("ETCD_BACKUP_SERVICE_HOST", "10.0.0.1", "", true),
         ("ETCD_SNAPSHOT_COUNT", "many", "", true),
     ] {
@@ -957,7 +958,11 @@ fn a_misplaced_security_key_is_refused() {
         assert!(error.contains(hint), "{text}: {error}");
     }
     file("name: a\nname: b\n---\nname: c\n---\n: [");
-    assert!(load_from("", &[("ETCD_ENCRYPTION_KEYFILE", "key")], "").is_err());
+    file("base: &tls {trusted-ca-file: ca}\npeer-transport-security: *tls");
+    for name in ["ETCD_ENCRYPTION_KEYFILE", "ETCD_ENCRYPTION_KEY"] {
+        assert!(load_from("", &[(name, "key")], "").is_err());
+        assert!(load_from("--encryption-key-file=key", &[(name, "key")], "").is_ok());
+    }
     file("client-cert-auth: false\ntrusted-ca-file:\npeer-transport-security: {ca-file: ''}");
 }
 

@@ -101,6 +101,8 @@ class Rendering(unittest.TestCase):
         choice = "extraEnvVars[0].name=ETCD_BACKUP_KEY_FILE,extraEnvVars[0].value=none"
         objects = render(f"--set=backup.url=s3://a,encryption.keySecret=data,{choice}")
         self.assertIn(("ETCD_BACKUP_KEY_FILE", "none"), settings(objects))
+        # The chart cannot see whether this Secret has the key.
+        render("--set=backup.url=s3://a,encryption.keySecret=data,extraEnvVarsSecret=more")
 
     def test_every_alert_of_the_manual_names_its_cluster(self) -> None:
         objects = render("--set=metrics.enabled=true,metrics.prometheusRule.enabled=true", "--namespace=123")

@@ -36,9 +36,11 @@ pub(super) fn finish(location: &Path, name: &str) -> io::Result<()> {
     allowed_bits(location).map(|allowed| restrict(&location.join(name), allowed))
 }
 
-/// A location with the set-group-ID bit is meant to be shared with its group.
+/// A location is shared with its group if it has the set-group-ID bit and is closed to others. The
+/// bit alone may be inherited.
 fn allowed_bits(location: &Path) -> io::Result<u32> {
-    let is_shared = location.metadata()?.permissions().mode() & SET_GROUP_ID != 0;
+    let is_shared =
+        location.metadata()?.permissions().mode() & (SET_GROUP_ID | 0o007) == SET_GROUP_ID;
     Ok(if is_shared { SET_GROUP_ID | 0o770 } else { 0o700 })
 }
 

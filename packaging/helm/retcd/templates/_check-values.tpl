@@ -108,7 +108,7 @@ TLS would cut off the clients of an existing release.
 {{- $settings := include "retcd.settings" . | fromYaml -}}
 {{- range .Values.extraEnvVars }}{{ $_ := set $settings .name (or .value .valueFrom) }}{{ end -}}
 {{- $isEncrypted := or $settings.ETCD_ENCRYPTION_KEY_FILE $settings.ETCD_ENCRYPTION_KEY_COMMAND -}}
-{{- if and $isEncrypted $settings.ETCD_BACKUP_URL (not $settings.ETCD_BACKUP_KEY_FILE) -}}
+{{- if and $isEncrypted $settings.ETCD_BACKUP_URL (not (or $settings.ETCD_BACKUP_KEY_FILE .Values.extraEnvVarsSecret .Values.extraEnvVarsCM)) -}}
 {{- fail "with encryption at rest, the backup needs its own key: set backup.keySecret. For a backup in plain text, add {name: ETCD_BACKUP_KEY_FILE, value: none} to extraEnvVars" -}}
 {{- end -}}
 {{- end }}

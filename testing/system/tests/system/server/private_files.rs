@@ -40,7 +40,7 @@ fn until_exported(location: &Path, value: &str) {
 fn other_users_can_read_no_backup_log_or_data_file() {
     let (backup, logs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let outputs = format!("--log-outputs=stderr,{}/log", logs.path().display());
-    let mut member = start_with_backup(backup.path(), 0o755, &outputs);
+    let mut member = start_with_backup(backup.path(), 0o2755, &outputs);
     member.restart();
     for dir in [logs.path(), &member.data_dir()] {
         assert_eq!(find(dir, "-perm /077"), "");
@@ -62,7 +62,7 @@ fn other_users_can_read_no_backup_log_or_data_file() {
 #[test]
 fn a_location_with_the_set_group_id_bit_is_shared_with_its_group() {
     let backup = tempfile::tempdir().unwrap();
-    let _member = start_with_backup(backup.path(), 0o2755, "--log-level=info");
+    let _member = start_with_backup(backup.path(), 0o2750, "--log-level=info");
     assert_eq!(find(backup.path(), "-maxdepth 1 -perm /007"), "");
     assert_eq!(find(backup.path(), "! -perm -040"), "");
 }
