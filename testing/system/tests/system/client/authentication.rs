@@ -321,7 +321,13 @@ test_each_server!(passwords_and_tokens_can_be_replaced);
 async fn passwords_and_tokens_can_be_replaced(server: &Path) {
     let member = member_with_auth(server).await;
     let me = client(&member).with_credentials("me", "pw");
-    let (clone, mut watch) = (me.clone(), created_watch(&me).await);
+    let clone = me.clone();
+    // A watch continues if its client has the new password when the old one ends.
+    let prepared = client(&member).with_credentials("me", "pw");
+    let mut watch = created_watch(&prepared).await;
+    prepared.set_credentials("me", "new");
+    clone.put(Put::new("mine/k", "")).await.unwrap();
+    in_time("an event", watch.next()).await.unwrap();
     change_password(&me, "new").await;
     let refused = clone.put(Put::new("mine/k", "")).await.unwrap_err();
     assert_eq!(refused.rpc(), Some(&RpcError::AuthFailed));

@@ -112,7 +112,7 @@ async fn calls_need_an_authenticated_user_with_permission() {
 }
 
 #[tokio::test]
-async fn a_watch_needs_permission_only_when_it_is_created() {
+async fn a_watch_needs_permission_for_as_long_as_it_runs() {
     let member = Member::start(&server_binary(), &[]);
     let (root, alice) = enable_auth(&client(&member.endpoint())).await;
     let mut watch = alice.watcher();
@@ -127,11 +127,10 @@ async fn a_watch_needs_permission_only_when_it_is_created() {
     alice.put(put("a1")).await.expect("her own range");
     let event = watch.next().await.expect("it is permitted");
     assert_eq!(event.events.len(), 1, "{event:?}");
-    // An existing watch keeps working after its user has lost the permission.
     root.role_delete(AuthRoleDeleteRequest { role: "app".to_owned() }).await.expect("a role");
     assert_refused(alice.put(put("a1")).await, &RpcError::PermissionDenied);
     root.put(put("a2")).await.expect("root has all permissions");
-    assert_eq!(watch.next().await.expect("the watch continues").events.len(), 1);
+    assert!(watch.next().await.expect("the watch is created again, and refused").canceled);
 
     let mut watch = alice.watcher();
     watch.create(create("a", "\0")).await;

@@ -25,7 +25,7 @@ fn run_commands(etcdctl: &Path) {
     watches(&tool);
     interactive_watches(&tool);
     transactions(&tool);
-    leases(&tool);
+    leases(&tool, etcdctl == binary("etcdctl"));
     deletion(&tool);
     compaction(&tool);
 }
@@ -137,7 +137,7 @@ fn grant(tool: &Tool) -> String {
     id.to_owned()
 }
 
-fn leases(tool: &Tool) {
+fn leases(tool: &Tool, is_ours: bool) {
     let id = grant(tool);
     assert_eq!(tool.expect(&["put", &format!("--lease={id}"), "leased", "bar"]), "OK\n");
     assert_eq!(tool.expect(&["get", "leased"]), "leased\nbar\n");
@@ -161,7 +161,7 @@ fn leases(tool: &Tool) {
     }
     assert_eq!(tool.expect(&["lease", "revoke", &id]), format!("lease {id} revoked\n"));
     renewals.expect(&format!("lease {id} expired or revoked."), TIMEOUT);
-    assert!(renewals.wait(TIMEOUT).success());
+    assert_eq!(renewals.wait(TIMEOUT).code(), Some(if is_ours { 2 } else { 0 }));
 
     let id = grant(tool);
     let once = tool.expect(&["lease", "keep-alive", "--once", &id]);

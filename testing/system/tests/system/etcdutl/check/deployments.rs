@@ -61,7 +61,7 @@ fn a_manifest_gives_its_settings_volumes_and_memory_limit() {
     let Some((_member, dir)) = etcd(&[]) else { return };
     let authority = Authority::new();
     authority.sign("server", &["localhost"]);
-    std::fs::write(authority.path("etcd.yaml"), "data-dir: /pod/data").unwrap();
+    std::fs::write(authority.path("etcd.yaml"), "data-dir: /pod/data\nclient-transport-security: {cert-file: /pod/server.crt, key-file: /pod/server.key}").unwrap();
     let manifest = format!(
         "kind: Pod
 spec:

@@ -273,7 +273,7 @@ fn users_without_peer_mtls_are_reported_by_the_log_and_by_doctor() {
     let tls =
         format!("--peer-cert-file={} --peer-key-file={}", ca.file("peer.crt"), ca.file("peer.key"));
     let mtls = format!("{tls} --peer-trusted-ca-file={}", ca.file("ca.crt"));
-    for flags in ["", "--peer-auto-tls --peer-client-cert-auth", &tls, &mtls] {
+    for flags in ["", "--peer-auto-tls", &tls, &mtls] {
         let mut server = Server::new("m1");
         if !flags.is_empty() {
             server.flags.set_peer_url(&server.peer.https_url());
