@@ -19,7 +19,7 @@ use super::watch::Subscription;
 use super::{Services, lease};
 use crate::calls::metering::{self, Demand};
 use crate::calls::mixed_cluster;
-use crate::calls::{growth, guard};
+use crate::calls::{StreamAccess, growth, guard};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
 
@@ -94,7 +94,9 @@ impl Member for LocalMember<'_> {
     /// If the member is stopping or overloaded, the request is lost.
     fn propose_detached(&self, request: &pb::TxnRequest, caller: Option<&Identity>) {
         let author = guard::author(self.metadata.origin.as_deref(), caller);
-        let _ = self.services.node.proposer.propose_detached_by(author, request, caller);
+        // The key must leave the queue also if its user has lost the permission meanwhile.
+        let member = self.services.reader.own_identity();
+        let _ = self.services.node.proposer.propose_detached_by(author, request, member.as_ref());
     }
 
     fn follow_up(
@@ -128,7 +130,17 @@ impl Member for LocalMember<'_> {
     }
 
     async fn watch(&self, watchers: [pb::WatchCreateRequest; 2]) -> Result<(), RpcError> {
+        let (calls, [_, own]) = (&self.services.calls, &watchers);
+        let removal =
+            pb::DeleteRangeRequest { key: own.key.clone(), prev_kv: true, ..Default::default() };
+        let read_write = Action::DeleteRange(&removal);
+        let (_, mut access) =
+            StreamAccess::authorize(calls, &self.metadata.credentials(), read_write).await?;
         let mut events = Subscription::open(watchers);
-        poll_fn(|context| events.poll_next(context)).await.map(drop)
+        poll_fn(|context| {
+            access.check(calls, [read_write])?;
+            events.poll_next(context).map_ok(drop)
+        })
+        .await
     }
 }

@@ -278,3 +278,18 @@ async fn only_clients_with_the_same_login_share_a_watch_at_the_proxy() {
     let upstream = || http::metric(&member.endpoint(), "etcd_debugging_mvcc_watcher_total");
     until(TIMEOUT, async || equal(&upstream(), &2)).await;
 }
+
+#[tokio::test]
+async fn a_waiting_lock_call_ends_with_its_right_and_leaves_the_queue() {
+    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let (admin, _) = enable_auth(&etcdctl(&member.endpoint()));
+    let [root, ci] = ["root", "ci"]
+        .map(|name| client(&member.endpoint()).with_credentials(name, format!("{name}-password")));
+    root.lock("ci/lock", 0).await.unwrap();
+    let waiter = tokio::spawn(async move { ci.lock("ci/lock", 0).await });
+    let queued = async || root.range(retcd_client::Get::prefix("ci/lock/")).await.unwrap().count;
+    until(TIMEOUT, async || equal(&queued().await, &2)).await;
+    run(&admin, "user revoke-role ci ci");
+    assert!(in_time(waiter).await.unwrap().unwrap_err().to_string().contains("permission denied"));
+    until(TIMEOUT, async || equal(&queued().await, &1)).await;
+}
