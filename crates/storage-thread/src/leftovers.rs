@@ -21,7 +21,9 @@ pub(crate) fn find(layout: &Layout, keys: &Keys) -> Vec<PathBuf> {
     let set_aside = [[whole.join("snap"), whole.join("wal")], parts.clone()].concat();
     let files = own.iter().chain(&set_aside).flat_map(std::fs::read_dir).flatten().flatten();
     let mut found: Vec<_> = files.map(|file| file.path()).filter(|path| is_copy(path)).collect();
-    if set_aside.iter().any(|dir| has_other_key(dir, keys)) {
+    // Damage may hide the keys of all files.
+    let ids: Vec<_> = set_aside.iter().flat_map(|dir| key_ids(dir, keys)).collect();
+    if ids.is_empty() || ids.iter().any(|id| *id != keys.current()) {
         found.extend(parts.into_iter().chain([whole]).filter(|dir| dir.exists()));
     }
     found
@@ -33,14 +35,16 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 
 fn is_copy(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with("db.bbolt")
-        || path.extension().is_some_and(|end| end == "broken")
-        || name.ends_with(BBOLT_SUFFIX) && !name.starts_with(TEMPORARY_PREFIX)
+    let is_kept_database =
+        name.trim_end_matches(|it: char| it == '.' || it.is_ascii_digit()) == "db.bbolt";
+    let is_torn = [".wal.broken", ".snap.broken"].iter().any(|end| name.ends_with(end));
+    let is_received = name.ends_with(BBOLT_SUFFIX) && !name.starts_with(TEMPORARY_PREFIX);
+    (is_kept_database || is_torn || is_received) && path.is_file()
 }
 
-/// The checks fail only for a key that is missing.
-fn has_other_key(dir: &Path, keys: &Keys) -> bool {
-    let is_current = |ids: Vec<KeyId>| ids.iter().all(|id| *id == keys.current());
-    !(wal::check_keys(&RealFs, dir, keys).is_ok_and(is_current)
-        && LmdbBackend::check_keys(&dir.join("db"), keys).is_ok_and(is_current))
+/// The keys of the log and the database in a directory. A key that is missing counts as none.
+fn key_ids(dir: &Path, keys: &Keys) -> Vec<KeyId> {
+    let of_log = wal::check_keys(&RealFs, dir, keys).ok();
+    let of_database = LmdbBackend::check_keys(&dir.join("db"), keys).ok();
+    [of_log, of_database].map(|ids| ids.unwrap_or_else(|| vec![KeyId::NONE])).concat()
 }

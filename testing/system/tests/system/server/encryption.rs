@@ -345,7 +345,9 @@ fn a_conversion_leaves_no_plain_file() {
 
 #[test]
 fn files_of_a_self_repair_stay_only_while_they_have_the_current_key() {
-    for (before, is_kept) in [("none", false), ("2", false), ("1", true)] {
+    for (before, is_readable, is_kept) in
+        [("none", true, false), ("none", false, false), ("2", true, false), ("1", true, true)]
+    {
         let file = KeyFile::new(&[before]);
         let mut member = Member::start(&server_binary(), &[&file.flag()]);
         write_secrets(&etcdctl(&member.endpoint()));
@@ -354,12 +356,19 @@ fn files_of_a_self_repair_stay_only_while_they_have_the_current_key() {
         let (dir, aside) = (member.data_dir(), member.data_dir().join("member.damaged"));
         let copied = Command::new("cp").arg("-a").arg(dir.join("member")).arg(&aside).status();
         assert!(copied.unwrap().success());
+        if !is_readable {
+            std::fs::remove_dir_all(aside.join("wal")).unwrap();
+            std::fs::write(aside.join("snap/db"), "secret-value").unwrap();
+        }
+        let foreign = dir.join("member/snap/db.bbolt.gz");
+        std::fs::write(&foreign, "").unwrap();
         let torn = dir.join("member/wal/1.wal.broken");
         std::fs::write(&torn, "").unwrap();
         file.set(&["1", "2"]);
         let server = Server::new("default").with_data_dir(&dir);
         let member = Member::start_as(server, &server_binary(), &[&file.flag()]);
         until_blocking(TIMEOUT, || equal(&[torn.exists(), aside.exists()], &[false, is_kept]));
+        assert!(foreign.exists());
         assert_secrets(&etcdctl(&member.endpoint()));
     }
 }
