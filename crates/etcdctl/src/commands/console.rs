@@ -74,7 +74,7 @@ fn refused(error: &retcd_client::Error) -> Failure {
 }
 
 /// The user as whom members see this client while authentication is on. Unknown for `--auth-jwt-token`.
-fn user(session: &Session) -> Option<String> {
+pub(super) fn user(session: &Session) -> Option<String> {
     let connector = session.connector();
     if connector.has_secret {
         return session.user().map(str::to_owned);

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use retcd_api::authpb::{Permission, permission::Type as PermType};
+use retcd_api::error::Code;
 use retcd_api::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest,
     AuthRoleListRequest, AuthRoleRevokePermissionRequest,
 };
-use retcd_client::prefix_end;
+use retcd_client::{Error, RpcError, prefix_end};
 
 use super::access::{change, no_arguments, only_name};
 use super::text;
@@ -113,11 +114,25 @@ fn grant(invocation: &Invocation) -> Result<(), Failure> {
     }
     let kind = permission_type(&String::from_utf8_lossy(kind))?;
     let (key, range_end) = permission_range(keys, &invocation.flags)?;
-    let perm = Some(Permission { perm_type: kind.into(), key, range_end });
+    let wanted = Permission { perm_type: kind.into(), key, range_end };
     let name = text(role)?;
     change(invocation, format!("Role {name} updated"), async |client| {
-        let request = AuthRoleGrantPermissionRequest { name, perm };
-        Ok(client.role_grant_permission(request).await?.header)
+        let request =
+            AuthRoleGrantPermissionRequest { name: name.clone(), perm: Some(wanted.clone()) };
+        let header = client.role_grant_permission(request).await?.header;
+        // By etcd's rule, a grant may be added beside the permission that it should lower.
+        let is_wider = |held: &Permission| {
+            (&held.key, &held.range_end) == (&wanted.key, &wanted.range_end)
+                && held.perm_type() != kind
+        };
+        if kind != PermType::Readwrite
+            && client.role_get(AuthRoleGetRequest { role: name }).await?.perm.iter().any(is_wider)
+        {
+            let text =
+                "the role has kept another permission for these keys: revoke it, then grant again";
+            return Err(Error::Rpc(RpcError::other(Code::FailedPrecondition, text)));
+        }
+        Ok(header)
     })
 }
 

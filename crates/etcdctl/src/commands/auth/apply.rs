@@ -60,9 +60,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         None => Ok(Vec::new()),
     };
     let unlisted = unlisted.map_err(|error| failure::request(&error))?;
-    if let Some(caller) = unlisted.iter().find(|name| Some(name.as_str()) == session.user()) {
+    let without_password = plan.users.iter().filter(|user| loses_password(user, marker));
+    // A user who logs in by certificate is deleted too, if it still has a password.
+    let caller = crate::commands::console::user(&session);
+    let mut deleted = unlisted.iter().chain(without_password.map(|user| &user.name));
+    if let Some(caller) = deleted.find(|name| Some(*name) == caller.as_ref()) {
         return Err(Failure::bad_args(format!(
-            "user {caller:?} would delete itself: add it to the file, or log in as another user"
+            "user {caller:?} could delete itself: log in as root, or as a user without the pruned role"
         )));
     }
     let connector = session.connector();
@@ -100,6 +104,11 @@ fn marker_role<'a>(
         return Ok(Some(name));
     }
     Err(Failure::bad_args(format!("--prune-holders-of: the file defines no role {name:?}")))
+}
+
+fn loses_password(user: &User, marker: Option<&str>) -> bool {
+    let is_marked = user.roles.iter().any(|role| Some(role.as_str()) == marker);
+    is_marked && user.password.is_none() && user.name != ROOT
 }
 
 /// The stored users that have `role` and are not in the file, except root.
@@ -178,8 +187,7 @@ impl Applier {
         }
         for user in plan.users.iter().filter(|user| users.contains(&user.name)) {
             self.set_password(user, is_enabled).await?;
-            let is_marked = user.roles.iter().any(|role| Some(role.as_str()) == marker);
-            if is_marked && user.password.is_none() && user.name != ROOT {
+            if loses_password(user, marker) {
                 self.remove_password(user).await?;
             }
         }

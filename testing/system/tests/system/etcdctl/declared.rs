@@ -176,6 +176,12 @@ fn holders_of_a_pruned_role_keep_only_what_the_file_gives_them() {
     let (root, file) =
         (setting.login("root:secret"), file(r#"{"name": "web", "roles": ["managed"]}"#));
     refusal(&root, &["auth", "apply", &file, "--prune-holders-of=manged"]);
+    root.expect(&["user", "grant-role", "web", "root"]);
+    let own = refusal(
+        &setting.login("web:secret"),
+        &["auth", "apply", &file, "--prune-holders-of=managed"],
+    );
+    assert!(own.contains("could delete itself"), "{own}");
     let apply = || root.expect(&["auth", "apply", &file, "--prune-holders-of=managed"]);
     assert!(apply().contains("Password of user web removed"));
     assert_eq!(apply(), "");

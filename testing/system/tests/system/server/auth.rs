@@ -374,6 +374,28 @@ fn a_new_password_works_or_the_command_fails() {
     }
 }
 
+#[test]
+fn a_lowered_permission_holds_or_the_command_fails() {
+    for server in
+        [Some(server_binary()), real_etcd().map(|dir| dir.join("etcd"))].into_iter().flatten()
+    {
+        let member = Member::start(&server, &[]);
+        let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
+        tool.expect(&["role", "add", "r"]);
+        let grant =
+            |rest: &[&str]| tool.run(&[&["role", "grant-permission", "r"], rest].concat()).code;
+        assert_eq!([grant(&["readwrite", "a"]), grant(&["readwrite", "a", "--prefix"])], [0, 0]);
+        let has_succeeded = grant(&["read", "a", "--prefix"]) == 0;
+        let role = tool.expect(&["role", "get", "r"]);
+        assert_eq!(
+            has_succeeded,
+            !role.split_once("KV Write").unwrap().1.contains("prefix"),
+            "{role}"
+        );
+        assert_eq!([grant(&["read", "b"]), grant(&["read", "b"])], [0, 0]);
+    }
+}
+
 #[tokio::test]
 async fn a_member_refuses_a_password_for_a_user_without_one() {
     let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
