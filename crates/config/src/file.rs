@@ -103,6 +103,12 @@ fn check_ignored(path: &str, node: &Node, settings: &Settings, errors: &mut Vec<
         for (key, node) in map.iter() {
             check_ignored(format!("{path}.{key}").trim_start_matches('.'), node, settings, errors);
         }
+    } else if let Node::List(nodes) = node
+        && nodes.iter().any(|it| matches!(it, Node::Map(_)))
+    {
+        for node in nodes {
+            check_ignored(path, node, settings, errors);
+        }
     } else if let named @ [.., likely] = &safeguards::named_by(path)[..] {
         let is_lost = |flag: &&'static Flag| {
             let mut ignored = Settings::default();

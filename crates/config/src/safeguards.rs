@@ -50,12 +50,21 @@ pub(super) fn misspelled_variables(
 ) -> Vec<Error> {
     let is_encrypted =
         ["encryption-key-file", "encryption-key-command"].iter().any(|it| settings.is_given(it));
+    let meant = |name: &str| match name {
+        // The names of etcd 3.3.
+        "ETCD_CA_FILE" if settings.is_given("cert-file") => Some(Flag::named("trusted-ca-file")),
+        "ETCD_PEER_CA_FILE" if settings.is_given("peer-cert-file") => {
+            Some(Flag::named("peer-trusted-ca-file"))
+        }
+        _ if name.starts_with("ETCD_ENCRYPT") && !is_encrypted => {
+            spelled_as(name).or_else(|| Some(Flag::named("encryption-key-file")))
+        }
+        _ => spelled_as(name),
+    };
     let given =
         variables.iter().filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty());
     let lost = given.filter_map(|(name, _)| {
-        let encryption = (name.starts_with("ETCD_ENCRYPT") && !is_encrypted)
-            .then(|| Flag::named("encryption-key-file"));
-        let flag = spelled_as(name).or(encryption).filter(|flag| !settings.is_given(flag.name))?;
+        let flag = meant(name).filter(|flag| !settings.is_given(flag.name))?;
         let variable = Known::Flag(flag).variable();
         (variable != *name).then(|| Error::MisspelledVariable(name.clone(), variable))
     });
@@ -87,7 +96,10 @@ fn spelled_as(name: &str) -> Option<&'static Flag> {
 
 /// Whether an unknown key must be meant as a protection, although it names no safeguard.
 pub(super) fn is_suspect(path: &str) -> bool {
-    letters(path).contains("transportsecurity") || letters(path).starts_with("encrypt")
+    let path = letters(path);
+    path.contains("transportsecurity")
+        || path.starts_with("encrypt")
+        || path.starts_with("backupkey")
 }
 
 fn letters(name: &str) -> String {

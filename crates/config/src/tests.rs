@@ -945,6 +945,8 @@ fn a_misplaced_security_key_is_refused() {
         ("ETCD_ENCRYPTION_KEY_FILE: key", "`encryption-key-file`"),
         ("encryption: {key-file: key}", "`encryption-key-file`"),
         ("encryption-key: key", "no security setting"),
+        ("security: [{encryption-key-file: key}]", "`encryption-key-file`"),
+        ("backup-key: key", "no security setting"),
         ("backup: {url: /a}", "`backup-url`"),
         ("name: a\n---\nencryption-key-file: key", "in the first document"),
         ("access-log: audit\naccess-log:", "write it once"),
@@ -958,6 +960,7 @@ fn a_misplaced_security_key_is_refused() {
         assert!(error.contains(hint), "{text}: {error}");
     }
     file("name: a\nname: b\n---\nname: c\n---\n: [");
+    assert!(load_from("--cert-file=c --key-file=k", &[("ETCD_CA_FILE", "ca")], "").is_err());
     file("base: &tls {trusted-ca-file: ca}\npeer-transport-security: *tls");
     for name in ["ETCD_ENCRYPTION_KEYFILE", "ETCD_ENCRYPTION_KEY"] {
         assert!(load_from("", &[(name, "key")], "").is_err());
