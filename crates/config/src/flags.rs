@@ -127,7 +127,7 @@ pub static FLAGS: &[Flag] = &[
     flag("self-signed-cert-validity", "1", Uint, Security, "self-signed-cert-validity", "validity of self-signed certificates in years, at most 292"),
     flag("peer-crl-file", "", Text, Security, "peer-transport-security.crl-file", "certificate revocation list (CRL) for peers"),
     flag("cipher-suites", "", List, Security, "cipher-suites", "TLS 1.2 suites by IANA/Go name; refused when the minimum is TLS1.3. Those without forward secrecy, with CBC, RC4 or 3DES are not offered"),
-    flag("cors", "", List, Security, "cors", "origins of web pages that may call this member besides its own, such as https://app.example; * = all"),
+    flag("cors", "", List, Security, "cors", "origins of web pages that may call this member besides its own, each as SCHEME://HOST:PORT; * = all"),
     flag("host-whitelist", "*", List, Security, "host-whitelist", "allowed Host values on plain HTTP, empty or * = all; the names count as this member's own for browsers"),
     flag("tls-min-version", "TLS1.2", Text, Security, "tls-min-version", "lowest TLS version"),
     flag("tls-max-version", "", Text, Security, "tls-max-version", "highest TLS version, empty = newest"),

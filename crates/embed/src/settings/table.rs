@@ -130,7 +130,7 @@ settings! {
     peer_crl_file(path) = "peer-crl-file";
     /// `--cipher-suites`: TLS 1.2 suites by IANA/Go name; refused when the minimum is TLS1.3. Those without forward secrecy, with CBC, RC4 or 3DES are not offered.
     cipher_suites(list) = "cipher-suites";
-    /// `--cors`: origins of web pages that may call this member besides its own, such as https://app.example; \* = all.
+    /// `--cors`: origins of web pages that may call this member besides its own, each as SCHEME://HOST:PORT; \* = all.
     cors(list) = "cors";
     /// `--host-whitelist`: allowed Host values on plain HTTP, empty or \* = all; the names count as this member's own for browsers. Default: `*`.
     host_whitelist(list) = "host-whitelist";

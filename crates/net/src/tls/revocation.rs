@@ -1,8 +1,8 @@
 //! Revocation lists: refuse new connections, and end open ones.
 //!
-//! While connections with certificates are open, a thread reads the list every second. When it finds
-//! the certificate of one, the connection's calls are notified, and shortly afterwards its reads and
-//! writes fail.
+//! While connections with certificates are open, a thread reads the list every second. When it
+//! finds the certificate of one, the connection's calls are notified, and shortly afterwards its
+//! reads and writes fail.
 
 use std::collections::HashSet;
 use std::io;

@@ -61,7 +61,7 @@ impl Hub {
         self.put_control(index, history.current_revision(), history, response);
     }
 
-    /// The key and the range end that a stream watches: by all its watchers, or by the one with this id.
+    /// The key and range end of each watcher of a stream, or only of the one with this id.
     pub fn watched_ranges(
         &self,
         stream: StreamId,
