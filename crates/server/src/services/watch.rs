@@ -471,7 +471,7 @@ pub(super) struct Stream {
     requests: Requests,
     /// The create request that is being authorized.
     authorization: Option<Authorization>,
-    /// That of the first watcher. All have the same credentials.
+    /// The access granted to the first watcher. All watchers have the same credentials.
     access: Option<StreamAccess>,
     /// No more requests are read, after the last or an invalid one. Events are still sent.
     is_half_closed: bool,

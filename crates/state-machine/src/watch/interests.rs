@@ -121,7 +121,7 @@ impl Interests {
         }
     }
 
-    /// The first key of an interest's range.
+    /// The keys that an interest covers.
     pub(super) fn range(&self, interest: u32) -> &KeyRange {
         &self.by_id[interest].range
     }
