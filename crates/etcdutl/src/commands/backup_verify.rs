@@ -81,7 +81,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     })?;
     write_out(report.lines.concat().as_bytes())?;
     if report.damaged_objects > 0 {
-        report.failures.insert(0, format!("{} objects are damaged", report.damaged_objects));
+        report
+            .failures
+            .insert(0, format!("{} objects are damaged or unreadable", report.damaged_objects));
     }
     if report.failures.is_empty() {
         Ok(())
@@ -149,7 +151,7 @@ impl Report {
             eprintln!("{end}");
         }
         let is_intact = plan.faults().is_empty() && shortfall.is_none();
-        let state = if is_intact { "all can be read" } else { "DAMAGED" };
+        let state = if is_intact { "all can be read" } else { "DAMAGED OR UNREADABLE" };
         let gaps = extent.spans.len().saturating_sub(1) + usize::from(shortfall.is_some());
         let bytes = size(i64::try_from(plan.bytes()).unwrap_or(i64::MAX));
         self.lines.push(format!("cluster {history}: {state}, {gaps} gaps, {bytes}\n"));
