@@ -9,6 +9,8 @@ use retcd_testkit::{
 };
 use tempfile::TempDir;
 
+use crate::fixture::unprivileged;
+
 struct Site {
     dir: TempDir,
 }
@@ -254,4 +256,24 @@ async fn verify_reports_an_old_end_and_removes_what_a_killed_drill_has_left() {
     lock.lock().unwrap();
     site.run("backup verify backup --restore");
     assert_eq!(dirs.map(|dir| dir.exists()), [false, true]);
+}
+
+#[tokio::test]
+async fn verify_does_not_claim_damage_of_files_that_it_may_not_read() {
+    let site = Site::new();
+    let (member, _) = site.start(None);
+    put(&member, &["a"]);
+    site.wait_for_revision(2).await;
+    drop(member);
+    let mut find = Command::new("find");
+    find.arg(site.path("backup")).args("-type f -path */copies/* -exec chmod 0 {} +".split(' '));
+    assert!(find.status().unwrap().success());
+
+    let mut verify = unprivileged("etcdutl");
+    let output = verify.args(["backup", "verify"]).arg(site.path("backup")).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!output.status.success(), "{text}");
+    for part in ["Permission denied", ": DAMAGED OR UNREADABLE,", "are damaged or unreadable"] {
+        assert!(text.contains(part), "{text}");
+    }
 }

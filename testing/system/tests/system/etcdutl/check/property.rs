@@ -11,6 +11,7 @@ use retcd_testkit::{Authority, CLUSTER_TIMEOUT, Port, Process, binary, real_etcd
 use tempfile::TempDir;
 
 use super::{last_file, listing, start, stop};
+use crate::fixture::unprivileged;
 
 /// Added to the command line. `DIR` is the seed's directory, with the files `key` and `text`.
 const SETTINGS: [&str; 28] = [
@@ -124,16 +125,6 @@ fn check_and_start(seed: u64, template: &str, rng: &mut Rng) -> bool {
     }
     Command::new("chmod").args(["-R", "u+rwx"]).arg(dir).status().unwrap();
     output.status.success()
-}
-
-/// Permissions count for this command, also if the test runs as root.
-fn unprivileged(program: &str) -> Command {
-    if !rustix::process::geteuid().is_root() {
-        return retcd_testkit::clean_command(&binary(program));
-    }
-    let mut command = retcd_testkit::clean_command("setpriv".as_ref());
-    command.args(["--bounding-set=-all", "--inh-caps=-all"]).arg(binary(program));
-    command
 }
 
 fn write_secrets(dir: &Path, rng: &mut Rng) {
