@@ -243,7 +243,7 @@ def users(release: Release) -> None:
     assert "defines no role" in etcdctl(odd, *apply, "--prune-holders-of=mistyped")
     release.etcdctl(release.pod(0), "user", "grant-role", "bob", "root")
     release.etcdctl(release.pod(0), "user", "grant-role", "bob", "reports")
-    assert "would delete itself" in etcdctl("bob", *apply, "--prune-holders-of=reports")
+    assert "could delete itself" in etcdctl("bob", *apply, "--prune-holders-of=reports")
     release.etcdctl(release.pod(0), "user", "grant-role", "root", "managed-by-helm")
 
     # Kubernetes rejects the label, and with it the hook's Job.
