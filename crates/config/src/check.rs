@@ -38,8 +38,6 @@ const MIN_WATCH_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A database thread that commits more often does nothing else.
 const MIN_COMMIT_INTERVAL: Duration = Duration::from_millis(1);
-/// The default time between backend commits under a light, steady load, which limits the wear of flash storage.
-const LIGHT_LOAD_COMMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// Go's longest duration, in years of 365 days.
 const MAX_YEARS: u64 = 292;
 /// More entries than any log has; the rest is room for sums.
@@ -137,6 +135,8 @@ pub(super) fn check(
         max_learners: not_negative(&settings, "max-learners")?,
         downgrade_check_time: unless_zero(settings.duration("downgrade-check-time")),
         corrupt_check_time: unless_zero(settings.duration("corrupt-check-time")),
+        compares_periodically: !settings.is_given("corrupt-check-time")
+            || !settings.duration("corrupt-check-time").is_zero(),
         compact_hash_check_time: settings.duration("compact-hash-check-time"),
         heartbeat_interval,
         election_timeout,
@@ -152,11 +152,6 @@ pub(super) fn check(
         backend_batch_interval: settings
             .duration("backend-batch-interval")
             .max(MIN_COMMIT_INTERVAL),
-        backend_batch_interval_max: if settings.is_given_nonzero("backend-batch-interval") {
-            settings.duration("backend-batch-interval").max(MIN_COMMIT_INTERVAL)
-        } else {
-            LIGHT_LOAD_COMMIT_INTERVAL
-        },
         backend_batch_limit: not_negative(&settings, "backend-batch-limit")?,
         bootstrap_defrag_threshold_bytes: Some(
             settings.uint("bootstrap-defrag-threshold-megabytes").saturating_mul(1 << 20),

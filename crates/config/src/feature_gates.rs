@@ -41,10 +41,10 @@ pub struct Row {
 pub static GATES: &[Row] = &[
     row(Gate::AllAlpha, "AllAlpha", false, Stage::Alpha, "sets all alpha gates that are not set explicitly"),
     row(Gate::AllBeta, "AllBeta", false, Stage::Beta, "sets all beta gates that are not set explicitly"),
-    row(Gate::CompactHashCheck, "CompactHashCheck", false, Stage::Alpha, "the leader compares the members' compaction hashes every --compact-hash-check-time, and raises the CORRUPT alarm if a voter's differs"),
+    row(Gate::CompactHashCheck, "CompactHashCheck", false, Stage::Alpha, "unless it is set to false, each member of a cluster without etcd compares its compaction hashes with the voters'. With true the leader also does, beside etcd too, and a voter that differs gets the CORRUPT alarm"),
     row(Gate::FastLeaseKeepAlive, "FastLeaseKeepAlive", true, Stage::Beta, "accepted and ignored"),
-    row(Gate::InitialCorruptCheck, "InitialCorruptCheck", false, Stage::Alpha, "a restarting member compares its hash with its peers' before it serves clients. On a mismatch it exits, or with --self-heal replaces itself if a quorum agrees on another hash. Arbiters and shadows skip this"),
-    row(Gate::LeaseCheckpoint, "LeaseCheckpoint", false, Stage::Alpha, "the leader checkpoints the remaining TTL of long leases every 5 minutes, so that a leader change or restart does not reset it"),
+    row(Gate::InitialCorruptCheck, "InitialCorruptCheck", false, Stage::Alpha, "unless it is set to false, each member of a cluster without etcd compares its data with the voters' after its start. With true it also does so before it serves clients, beside etcd too, and stops at any difference unless a majority agrees with it"),
+    row(Gate::LeaseCheckpoint, "LeaseCheckpoint", false, Stage::Alpha, "the leader checkpoints the remaining TTL of long leases every 5 minutes, so that a leader change or restart does not reset it. Unless it is set to false, this is on in a cluster that neither has etcd members nor may return to etcd"),
     row(Gate::LeaseCheckpointPersist, "LeaseCheckpointPersist", false, Stage::Alpha, "no effect: checkpoints are always persisted. Requires LeaseCheckpoint"),
     row(Gate::NonBlockingDefrag, "NonBlockingDefrag", true, Stage::Beta, "accepted and ignored: defragmentation never blocks requests (an etcd 3.8 gate)"),
     row(Gate::PriorityRequest, "PriorityRequest", false, Stage::Alpha, "lease revocations are still accepted when the proposal queue rejects other requests under overload"),
@@ -96,11 +96,14 @@ pub enum Error {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeatureGates {
     enabled: [bool; GATES.len()],
+    /// Whether the list names the gate itself.
+    is_named: [bool; GATES.len()],
 }
 
 impl Default for FeatureGates {
     fn default() -> Self {
-        Self { enabled: std::array::from_fn(|index| GATES[index].default) }
+        let enabled = std::array::from_fn(|index| GATES[index].default);
+        Self { enabled, is_named: [false; GATES.len()] }
     }
 }
 
@@ -135,7 +138,9 @@ impl FeatureGates {
         }
         for (name, on) in pairs {
             match Gate::find(name) {
-                Some(gate) => gates.enabled[gate as usize] = on,
+                Some(gate) => {
+                    (gates.enabled[gate as usize], gates.is_named[gate as usize]) = (on, true);
+                }
                 None => unknown.push(name.to_owned()),
             }
         }
@@ -160,6 +165,12 @@ impl FeatureGates {
 
     pub fn is_enabled(&self, gate: Gate) -> bool {
         self.enabled[gate as usize]
+    }
+
+    /// Whether the gate is set to false by name. Some protections work among retcd members unless
+    /// it is.
+    pub fn is_switched_off(&self, gate: Gate) -> bool {
+        self.is_named[gate as usize] && !self.is_enabled(gate)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&'static Row, bool)> {

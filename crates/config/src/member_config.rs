@@ -72,7 +72,9 @@ pub struct Config {
     pub downgrade_check_time: Option<Duration>,
     /// How often the leader compares all data of the members.
     pub corrupt_check_time: Option<Duration>,
-    /// How often the leader compares the hashes of compactions, if the gate for it is open.
+    /// Whether a member periodically compares its own data with the voters'.
+    pub compares_periodically: bool,
+    /// How often the hashes of compactions are compared.
     pub compact_hash_check_time: Duration,
 
     /// One tick of Raft.
@@ -95,8 +97,6 @@ pub struct Config {
     pub quota_backend_bytes: Option<u64>,
     /// Longer than etcd's 100 ms by default: the WAL is the durability, and no request waits for the backend.
     pub backend_batch_interval: Duration,
-    /// The interval under a light, steady load. It is longer only if no interval is configured.
-    pub backend_batch_interval_max: Duration,
     pub backend_batch_limit: u64,
     /// Defragment at start when this much can be freed, in bytes; none: never.
     pub bootstrap_defrag_threshold_bytes: Option<u64>,

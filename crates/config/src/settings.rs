@@ -165,11 +165,6 @@ impl Settings {
         })
     }
 
-    /// Whether the flag was given with a value other than zero.
-    pub(super) fn is_given_nonzero(&self, name: &str) -> bool {
-        self.given.get(Flag::named(name).name).is_some_and(|value| !value.is_zero())
-    }
-
     fn value(&self, name: &str) -> Value {
         let flag = Flag::named(name);
         let value = self.given.get(flag.name).cloned().unwrap_or_else(|| flag.default_value());

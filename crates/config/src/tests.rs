@@ -841,11 +841,15 @@ fn flags_that_do_not_go_with_the_kind_of_member_are_refused() {
 }
 
 #[test]
-fn only_the_default_batch_interval_is_extended_under_light_load() {
-    let longest = |line| configured(line).backend_batch_interval_max.as_secs();
-    assert_eq!(longest(""), 10);
-    assert_eq!(longest("--backend-batch-interval=0s"), 10);
-    assert_eq!(longest("--backend-batch-interval=1s"), 1);
+fn only_a_setting_by_name_switches_a_protection_of_retcd_off() {
+    let off = |line, gate| configured(line).feature_gates.is_switched_off(gate);
+    assert!(!off("", Gate::LeaseCheckpoint));
+    assert!(!off("--feature-gates=AllAlpha=false", Gate::LeaseCheckpoint));
+    assert!(off("--feature-gates=LeaseCheckpoint=false", Gate::LeaseCheckpoint));
+    assert!(off("--experimental-initial-corrupt-check=false", Gate::InitialCorruptCheck));
+    let periodically = |line| configured(line).compares_periodically;
+    let lines = ["", "--corrupt-check-time=1h", "--corrupt-check-time=0"];
+    assert_eq!(lines.map(periodically), [true, true, false]);
 }
 
 #[test]

@@ -43,6 +43,12 @@ impl Digest {
         if self.revision != other.revision {
             return Err(Incomparable::Position);
         }
+        // Two members that lack the revision may have hashed different ones.
+        if let (Content::NoRevision { newest_hash: a }, Content::NoRevision { newest_hash: b }) =
+            (self.content, other.content)
+        {
+            return if a == b { Ok(true) } else { Err(Incomparable::Position) };
+        }
         let (
             Content::Hash { compact_revision, hash, has_keys },
             Content::Hash {
@@ -187,6 +193,16 @@ mod tests {
             let other = Digest { revision: 9, content };
             assert_eq!((own.matches(&other), other.matches(&other)), (Ok(false), Ok(true)));
         }
+    }
+
+    #[test]
+    fn a_member_is_no_outlier_for_having_hashed_before_a_write() {
+        let lacking =
+            |newest_hash| Digest { revision: 9, content: Content::NoRevision { newest_hash } };
+        let digests = [lacking(1), lacking(2), lacking(2), lacking(2), at(9, 5, 3, Some(true))];
+        let member = |(id, it)| MemberHash { id, is_voter: true, reply: HashReply::Digest(it) };
+        let members: Vec<_> = (0..).zip(digests).map(member).collect();
+        assert_eq!(HashComparison::of(&members), Outliers(vec![4]));
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod plan;
 mod release;
 mod report;
 mod rules;
+pub mod self_check;
 mod settings;
 pub mod shadow_name;
 mod shell;

@@ -125,8 +125,12 @@ pub trait PeerRequests: Send + Sync + 'static {
         keys: bool,
     ) -> BoxFuture<Result<pb::LeaseTimeToLiveResponse, LeaseError>>;
 
-    /// The hash of the key-value store at `revision`; 0 means the current revision.
-    fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>>;
+    /// The hash of the key-value store at a revision; 0 means the current revision.
+    fn hash_kv(&self, request: crate::requests::HashRequest)
+    -> BoxFuture<Result<HashKv, RpcError>>;
+
+    /// Whether this member has applied every entry itself since all voters had the same data.
+    fn has_independent_data(&self) -> bool;
 
     /// This member's state, for `GET /retcd/state`.
     fn state(&self) -> BoxFuture<MemberConditions>;

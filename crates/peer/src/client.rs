@@ -377,8 +377,12 @@ impl<'a> Client<'a> {
     /// # Errors
     /// [`Error::Rpc`] when the revision is compacted or in the future.
     pub async fn hash_kv(self, revision: i64) -> Result<HashAnswer, Error> {
-        let request = serde_json::to_vec(&HashRequest { revision });
-        let request = request.expect("plain data has a JSON form");
+        self.hash(HashRequest { revision, ..HashRequest::default() }).await
+    }
+
+    /// As [`hash_kv`](Self::hash_kv), with the fields that only retcd knows.
+    pub async fn hash(self, request: HashRequest) -> Result<HashAnswer, Error> {
+        let request = serde_json::to_vec(&request).expect("plain data has a JSON form");
         let answer = self.call(Method::GET, "/members/hashkv", None, request.into()).await?;
         let text = String::from_utf8_lossy(answer.body());
         // Errors between members lack the "etcdserver: " prefix.

@@ -191,6 +191,12 @@ fn lease_refused(error: LeaseError, not_primary: StatusCode) -> Response<Bytes> 
 pub struct HashRequest {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub revision: i64,
+    /// A retcd member asks, to compare its own data. etcd ignores this field and the next.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_self_check: bool,
+    /// Asks only for the stored hash of the compaction at the revision.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_compaction: bool,
 }
 
 /// The response to a [`HashRequest`], as Go encodes etcd's struct: integers are unquoted, and zero fields are omitted.
@@ -204,6 +210,12 @@ pub struct HashAnswer {
     pub compact_revision: i64,
     #[serde(default, skip_serializing_if = "is_zero")]
     pub hash_revision: i64,
+    /// Whether any key exists at the revision. Only a self-check gets this field and the next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_keys: Option<bool>,
+    /// See [`PeerRequests::has_independent_data`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_independent: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -240,19 +252,24 @@ pub(crate) async fn hash_kv(
         Ok(request) => request,
         Err(refusal) => return refusal,
     };
-    match requests.hash_kv(request.revision).await {
+    match requests.hash_kv(request).await {
         Ok(hash) => {
             let answer = HashAnswer {
                 header: HashHeader { revision: hash.current_revision },
                 hash: hash.hash,
                 compact_revision: hash.compact_revision,
                 hash_revision: hash.hash_revision,
+                has_keys: request.is_self_check.then_some(hash.has_keys),
+                is_independent: request.is_self_check && requests.has_independent_data(),
             };
             let answer = http_response::respond(StatusCode::OK, "application/json", json(&answer));
             headers::with_cluster_id(cluster_id, answer)
         }
         Err(error) => {
-            tracing::warn!(requested_revision = request.revision, %error, "failed to get hashKV");
+            // A member that compares its own data expects refusals, and asks again.
+            if !request.is_self_check {
+                tracing::warn!(requested_revision = request.revision, %error, "failed to get hashKV");
+            }
             // Errors between members lack the "etcdserver: " prefix.
             let text = error.message();
             http_response::error(

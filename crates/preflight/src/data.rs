@@ -88,6 +88,7 @@ fn locate(config: &Config, report: &mut Report) -> Option<(Layout, bool)> {
     report.require(Topic::Data, exclusive_dir::check(config));
     let layout = report.require(Topic::Data, MemberProfile::of(config))?.layout;
     report.require(Topic::Data, fence::check(&layout));
+    report.require(Topic::Data, retcd_startup::divergence::check(&layout));
     if has_interrupted_export(&layout) {
         report.error(
             Topic::Data,

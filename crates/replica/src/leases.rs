@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use retcd_api::etcdserverpb::{LeaseCheckpointRequest, LeaseRevokeRequest};
+use retcd_api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
 use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::Reader;
 
@@ -46,4 +46,19 @@ pub fn write_checkpoints(
     if !checkpoints.is_empty() {
         propose(LeaseCheckpointRequest { checkpoints });
     }
+}
+
+/// Proposes to clear stored checkpoints. Returns true if none is left.
+///
+/// etcd without the gate `LeaseCheckpoint` never clears one, and renews the lease only by the time
+/// in it.
+pub fn clear_checkpoints(reader: &Reader, propose: impl FnOnce(LeaseCheckpointRequest)) -> bool {
+    let clear = |id| LeaseCheckpoint { id, remaining_ttl: 0 };
+    let checkpoints: Vec<_> =
+        reader.lessor().checkpointed().take(CHECKPOINTS_MAX).map(clear).collect();
+    let is_done = checkpoints.is_empty();
+    if !is_done {
+        propose(LeaseCheckpointRequest { checkpoints });
+    }
+    is_done
 }

@@ -29,7 +29,7 @@ use retcd_ports::runtime;
 use retcd_startup::bootstrap;
 use retcd_startup::waiting_ports::READY_TIMEOUT;
 use retcd_state_machine::backend::Failure;
-use retcd_storage_thread::{Importer, damage};
+use retcd_storage_thread::Importer;
 use retcd_telemetry::traces::Tracer;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -40,6 +40,7 @@ pub use self::error::Error;
 use self::threads::Threads;
 use crate::control::Control;
 use crate::corruption::at_start::{self, InitialCheckError};
+use crate::corruption::own_data;
 use crate::database_transfer::{CheckedReceiver, MemberFiles};
 use crate::host::{Host, Supervisor};
 use crate::membership::{publish, self_repair};
@@ -145,11 +146,13 @@ impl Member {
             let Some(check) = self.stop_request.run_until_cancelled(check).await else {
                 return Ok(Reason::End(End::Stopped));
             };
-            if let Err(error @ InitialCheckError::Inconsistent { is_outvoted: true, .. }) = &check
-                && node.failures.damage().is_enabled()
+            if let Err(
+                error @ InitialCheckError::Inconsistent { is_outvoted: true, revision, .. },
+            ) = &check
             {
                 tracing::error!(%error, "this member's data differs from the quorum's");
-                return Ok(Reason::Damaged(damage::OTHER_DATA.to_owned()));
+                own_data::stop_before_start(&self.services, *revision).await;
+                return Ok(Reason::End(End::Stopped));
             }
             check?;
         }

@@ -26,7 +26,7 @@ use crate::context::StartContext;
 use crate::member_profile::MemberProfile;
 use crate::replacement::{self, Prepared};
 use crate::waiting_ports::WaitingPorts;
-use crate::{fence, peer_release};
+use crate::{divergence, fence, peer_release};
 
 /// The interval between two checkpoints of a long lease's remaining time.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
@@ -50,6 +50,8 @@ pub enum Error {
     Replacement(#[from] replacement::Error),
     #[error(transparent)]
     Fenced(#[from] fence::Fenced),
+    #[error(transparent)]
+    Diverged(#[from] divergence::Diverged),
     #[error("--backup-url: {0}")]
     Backup(#[from] retcd_backup::Error),
 }
@@ -118,6 +120,7 @@ pub fn boot(
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
     let layout = data_dir.layout();
     fence::check(layout)?;
+    divergence::check(layout)?;
     if data_dir::is_bbolt(&layout.backend_path()).unwrap_or(false) {
         check_backup(config)?;
     }

@@ -20,6 +20,7 @@ pub mod bootstrap;
 pub mod client_tls;
 mod context;
 mod discovery;
+pub mod divergence;
 mod etcd_members;
 pub mod exclusive_dir;
 pub mod fence;

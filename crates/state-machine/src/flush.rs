@@ -102,11 +102,6 @@ impl Pending {
         usize::try_from(self.bytes - self.flushed_bytes).unwrap_or(usize::MAX)
     }
 
-    /// Whether anything other than keys and leases has changed.
-    pub(crate) fn has_metadata(&self) -> bool {
-        self.changes.iter().any(|change| change.bucket != Bucket::Lease)
-    }
-
     /// The last entry that is completely on disk.
     pub(crate) fn flushed_index(&self) -> u64 {
         self.flushed_index

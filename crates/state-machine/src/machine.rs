@@ -283,6 +283,7 @@ impl StateMachine {
         if self.shared.seen_etcd_release().is_none() && state.stored_etcd_release != 0 {
             self.shared.etcd_release.store(state.stored_etcd_release, Ordering::Relaxed);
         }
+        self.shared.gauges.generation.store(state.generation, Ordering::SeqCst);
         *self.shared.hashes.lock() = Hashes::default();
         let old = std::mem::replace(&mut *store, state);
         // A snapshot does not say whether a user was changed in between: tokens stay valid for users who could still

@@ -112,11 +112,6 @@ impl Reader {
         self.shared.gauges.pending_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether the next flush changes more than keys and leases, such as members, versions, users or alarms.
-    pub fn has_pending_metadata(&self) -> bool {
-        self.shared.store.read().pending.has_metadata()
-    }
-
     /// Bytes of the database file as of the last flush.
     pub fn size(&self) -> Size {
         self.shared.gauges.size()
@@ -886,6 +881,11 @@ impl Reader {
     /// then [`compaction_hashes`](Self::compaction_hashes) lacks these hashes, and [`hash_kv`](Self::hash_kv) completes them on demand.
     pub fn compaction_hash_step(&self, records: usize) -> Result<bool, Failure> {
         self.shared.compaction_hash_step(records)
+    }
+
+    /// The number of databases that other members have sent since the start. Takes no lock.
+    pub fn generation(&self) -> u64 {
+        self.shared.gauges.generation.load(Ordering::SeqCst)
     }
 
     /// The last compactions' hashes, newest first, as the corruption check compares them.

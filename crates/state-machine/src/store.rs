@@ -221,6 +221,8 @@ pub(crate) struct Gauges {
     pub(crate) finished_compaction: AtomicI64,
     pub(crate) applied_index: AtomicU64,
     pub(crate) metadata_version: AtomicU64,
+    /// The store's generation. It rises before the new state can be read.
+    pub(crate) generation: AtomicU64,
     pub(crate) auth_is_enabled: AtomicBool,
     pub(crate) auth_revision: AtomicU64,
     pub(crate) has_limits: AtomicBool,

@@ -97,7 +97,7 @@ pub const OTHER_DATA: &str = "the data of this member differ from those of the o
 pub fn read_note(layout: &Layout) -> Option<Note> {
     let path = layout.data_dir().join(NOTE);
     let text = String::from_utf8_lossy(&std::fs::read(&path).ok()?).into_owned();
-    if !text.starts_with(OTHER_DATA) {
+    if !text.contains(OTHER_DATA) {
         return Some(Note::Files(text));
     }
     // Ignore the note if the database file was replaced since: its data will be compared again.
@@ -174,6 +174,14 @@ mod tests {
         std::fs::write(dir.path().join("damage.txt"), OTHER_DATA).unwrap();
         let note = read_note(&Layout::new(dir.path(), None));
         assert_eq!(note, Some(Note::OtherData(OTHER_DATA.to_owned())));
+    }
+
+    #[test]
+    fn the_note_of_a_failure_with_other_data_is_recognized() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = retcd_state_machine::backend::Failure::new(OTHER_DATA).to_string();
+        assert!(Reporter::new(dir.path(), Directories::default()).leave_note(&text));
+        assert_eq!(read_note(&Layout::new(dir.path(), None)), Some(Note::OtherData(text)));
     }
 
     #[test]

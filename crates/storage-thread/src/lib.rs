@@ -3,8 +3,7 @@
 //! The loop ([`StorageLoop`]) writes the applied state to the database every second or 16 MiB, removes compacted
 //! records in slices between the commits, keeps the value cache within its limit, saves Raft snapshots so that old
 //! segments of the log can be removed, and answers requests about storage itself. No put and no range waits for it.
-//! Under a light load it writes less often ([`FlushPolicy`]). Hashes and exports read the whole
-//! database, so they have threads of their own.
+//! Hashes and exports read the whole database, so they have threads of their own.
 //!
 //! # Sending and receiving databases
 //! The database on disk is LMDB. retcd members with the same key fetch that file as it is
@@ -56,7 +55,6 @@ mod error;
 mod exporter;
 mod exports;
 mod file_check;
-mod flush_policy;
 mod handle;
 mod hashing;
 mod importer;
@@ -73,7 +71,6 @@ mod throttle;
 pub use defragment::defragment_at_start;
 pub use disk_space::DiskSpace;
 pub use exporter::{Destination, Export, Exporter, snapshot_of};
-pub use flush_policy::FlushPolicy;
 pub use handle::{StorageHandle, StorageRequests, channel};
 pub use importer::Importer;
 pub use received::{applied_index, recover};

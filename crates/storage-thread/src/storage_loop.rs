@@ -29,7 +29,6 @@ use crate::encryption::Encryption;
 use crate::error::Error;
 use crate::exporter::snapshot_of;
 use crate::file_check::FileCheck;
-use crate::flush_policy::FlushPolicy;
 use crate::handle::{Install, LastCommit, Request, StorageRequests};
 use crate::importer::Importer;
 use crate::log_retention::{purge_unneeded, segments_kept};
@@ -67,7 +66,8 @@ const MAPPED_BYTES_MAX: u64 = 32 << 20;
 /// The storage thread's part of the configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    pub flush: FlushPolicy,
+    /// The time between periodic flushes.
+    pub flush_interval: Duration,
     /// Records that one compaction slice looks at.
     pub compaction_records: usize,
     /// Pause between compaction slices.
@@ -108,8 +108,6 @@ pub struct StorageLoop {
     settings: Settings,
     started: Instant,
     last_flush: Instant,
-    /// The time after `last_flush` at which the periodic flush is due.
-    flush_after: Duration,
     /// The earliest retry of a Raft snapshot that failed on a full disk.
     snapshot_due: Instant,
     defragmentation: Option<Defragmentation>,
@@ -177,7 +175,6 @@ impl StorageLoop {
             reader,
             snapshots,
             requests,
-            flush_after: settings.flush.interval,
             settings,
             started: Instant::now(),
             last_flush: Instant::now(),
@@ -261,7 +258,7 @@ impl StorageLoop {
 
     /// How long to wait for a request before the next task is due.
     fn until_next_task(&self) -> Duration {
-        let flush = self.flush_after.saturating_sub(self.last_flush.elapsed());
+        let flush = self.settings.flush_interval.saturating_sub(self.last_flush.elapsed());
         if let Some(running) = &self.defragmentation {
             return flush.min(running.due.saturating_duration_since(Instant::now()));
         }
@@ -286,10 +283,8 @@ impl StorageLoop {
     fn run_due_tasks(&mut self) -> Result<(), Failure> {
         self.file_check.run(&self.database.backend, self.data_dir.layout())?;
         let is_requested = self.requests.is_flush_requested.swap(false, Ordering::AcqRel);
-        if is_requested || self.last_flush.elapsed() >= self.flush_after {
-            if is_requested || !self.defer_flush() {
-                self.flush()?;
-            }
+        if is_requested || self.last_flush.elapsed() >= self.settings.flush_interval {
+            self.flush()?;
             self.reader.cache_offered();
             while self.reader.evict(CACHE_SLICE_KEYS) {}
             let is_due = self.writer.is_snapshot_due(self.settings.snapshot_entries);
@@ -349,29 +344,9 @@ impl StorageLoop {
         self.requests.snapshot_due.store(if is_ahead { due } else { u64::MAX }, Ordering::Relaxed);
     }
 
-    /// Defers the periodic flush if the policy allows it, and neither a retry nor a Raft snapshot needs it. Returns true if so.
-    fn defer_flush(&mut self) -> bool {
-        if self.writer.is_delayed() || self.writer.is_snapshot_due(self.settings.snapshot_entries) {
-            return false;
-        }
-        let since_flush = self.last_flush.elapsed();
-        let since_apply = self.requests.last_apply.lock().elapsed();
-        let deferral =
-            self.settings.flush.deferral(self.reader.pending_bytes(), since_flush, since_apply);
-        let Some(deferral) = deferral else { return false };
-        // Offline tools read members and versions from the database alone.
-        if self.reader.has_pending_metadata() {
-            return false;
-        }
-        self.flush_after = since_flush + deferral;
-        self.report_free_space();
-        true
-    }
-
     /// Writes everything that was applied until now. Returns false when the file cannot grow.
     fn flush(&mut self) -> Result<bool, Failure> {
         self.last_flush = Instant::now();
-        self.flush_after = self.settings.flush.interval;
         let target = self.reader.applied_index();
         self.writer.limit_batches(self.requests.memory.limit() / 8);
         while self.reader.flushed_index() < target && self.is_compaction_urgent() {

@@ -20,6 +20,7 @@
 
 mod checkers;
 mod disk;
+pub mod divergence;
 mod encryption;
 mod environment;
 mod member;

@@ -241,7 +241,7 @@ impl Member {
 }
 
 /// Small limits, so that values are evicted, history is trimmed, and flushes have several parts.
-fn state_config(has_checkpoints: bool, flags: Flags) -> StateConfig {
+pub(crate) fn state_config(has_checkpoints: bool, flags: Flags) -> StateConfig {
     StateConfig {
         quota_bytes: None,
         cache_bytes: 300,

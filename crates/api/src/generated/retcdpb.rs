@@ -1888,6 +1888,8 @@ pub enum ConditionCode {
     QuotaExceeded = 23,
     /// The leader could not keep its log for a member, which therefore needs another snapshot.
     CatchUpFailing = 24,
+    /// The last comparison has found a voter with other data than this member's.
+    DataDiffers = 25,
 }
 impl ConditionCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1921,6 +1923,7 @@ impl ConditionCode {
             Self::CertificateInvalid => "CERTIFICATE_INVALID",
             Self::QuotaExceeded => "QUOTA_EXCEEDED",
             Self::CatchUpFailing => "CATCH_UP_FAILING",
+            Self::DataDiffers => "DATA_DIFFERS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1951,6 +1954,7 @@ impl ConditionCode {
             "CERTIFICATE_INVALID" => Some(Self::CertificateInvalid),
             "QUOTA_EXCEEDED" => Some(Self::QuotaExceeded),
             "CATCH_UP_FAILING" => Some(Self::CatchUpFailing),
+            "DATA_DIFFERS" => Some(Self::DataDiffers),
             _ => None,
         }
     }

@@ -24,7 +24,7 @@ settings! {
     max_wals(u64) = "max-wals";
     /// `--quota-backend-bytes`: backend size limit; 0 = 2147483648 (2 GiB), negative = no limit, above 8 GiB warns. Default: `0`.
     quota_backend_bytes(i64) = "quota-backend-bytes";
-    /// `--backend-batch-interval`: longest wait before a backend commit; 0 = 1s, or 10s under a light, steady load. Default: `0s`.
+    /// `--backend-batch-interval`: longest wait before a backend commit; 0 = 1s. Default: `0s`.
     backend_batch_interval(duration) = "backend-batch-interval";
     /// `--max-txn-ops`: maximum number of compares or operations in one txn branch. Default: `128`.
     max_txn_ops(u64) = "max-txn-ops";
@@ -164,9 +164,9 @@ settings! {
     distributed_tracing_instance_id(text) = "distributed-tracing-instance-id";
     /// `--distributed-tracing-sampling-rate`: samples per million spans. Default: `0`.
     distributed_tracing_sampling_rate(i64) = "distributed-tracing-sampling-rate";
-    /// `--corrupt-check-time`: period of the cluster-wide hash comparison, 0 = off. Default: `0s`.
+    /// `--corrupt-check-time`: period of the leader's hash comparison, which raises the CORRUPT alarm. If it is not set, retcd members only compare their own data; an explicit 0 ends those periodic comparisons too. Default: `0s`.
     corrupt_check_time(duration) = "corrupt-check-time";
-    /// `--compact-hash-check-time`: period of the leader's compaction-hash comparison (gate CompactHashCheck); must be > 0. Default: `1m0s`.
+    /// `--compact-hash-check-time`: period of the comparison of compaction hashes (gate CompactHashCheck); must be > 0. Default: `1m0s`.
     compact_hash_check_time(duration) = "compact-hash-check-time";
     /// `--compaction-batch-limit`: revisions scanned per compaction batch; 0 = 1000. Default: `0`.
     compaction_batch_limit(i64) = "compaction-batch-limit";

@@ -32,7 +32,8 @@ pub(super) fn steps(facts: &Facts, member: &MemberFacts) -> Vec<Step> {
     if member.liveness == Liveness::Down {
         let text = format!(
             "Only if {name} has no data, exits because of its data, keeps waiting to be replaced, \
-             or its host is gone for good: declare it lost. This prints the next plan."
+             or its host is gone for good: declare it lost. This prints the next plan. If it has \
+             exited because its data differ from the others', first check that theirs are right."
         );
         steps.push(
             Step::new(Action::DeclareLost, text, [facts.doctor(&[], Some(member))]).about(member),

@@ -299,7 +299,15 @@ impl PeerRequests for Recorder {
         Box::pin(async move { Ok(overview) })
     }
 
-    fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>> {
+    fn has_independent_data(&self) -> bool {
+        false
+    }
+
+    fn hash_kv(
+        &self,
+        request: crate::requests::HashRequest,
+    ) -> BoxFuture<Result<HashKv, RpcError>> {
+        let revision = request.revision;
         Box::pin(async move {
             match revision {
                 1 => Err(RpcError::Compacted),

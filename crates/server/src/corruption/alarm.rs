@@ -16,6 +16,9 @@ use crate::node::{Node, Proposer, Request};
 /// A compaction or a restart may spoil an attempt. The pause between two is an election timeout.
 const ATTEMPTS: usize = 3;
 
+pub(super) const NO_MAJORITY: &str =
+    "voters have different data, and no majority shows which of them is corrupt";
+
 /// What the voters' current data says about a difference.
 pub(super) enum Confirmation {
     /// These voters have the same data, and the others are missing.
@@ -50,9 +53,7 @@ pub(super) async fn confirm_and_raise(node: &Node, reader: &Reader, revision: i6
                 if reader.has_alarm(pb::AlarmType::Corrupt) {
                     return Confirmation::Postponed;
                 }
-                tracing::error!(
-                    "voters have different data, and no majority shows which of them is corrupt"
-                );
+                tracing::error!("{NO_MAJORITY}");
                 raise(&node.proposer, 0);
                 return Confirmation::NoMajority;
             }
@@ -69,13 +70,16 @@ pub(super) async fn confirm_and_raise(node: &Node, reader: &Reader, revision: i6
     }
 }
 
-pub(super) fn raise(proposer: &Proposer, member_id: u64) {
-    let request = pb::AlarmRequest {
+pub(super) fn activation(member_id: u64) -> pb::AlarmRequest {
+    pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate as i32,
         member_id,
         alarm: pb::AlarmType::Corrupt as i32,
-    };
-    if let Err(error) = proposer.propose_detached(Request::Alarm, &request, None) {
+    }
+}
+
+pub(super) fn raise(proposer: &Proposer, member_id: u64) {
+    if let Err(error) = proposer.propose_detached(Request::Alarm, &activation(member_id), None) {
         tracing::warn!(
             %error,
             corrupt_member_id = %format!("{member_id:x}"),
@@ -87,7 +91,7 @@ pub(super) fn raise(proposer: &Proposer, member_id: u64) {
 pub(super) fn report_non_voter(id: u64) {
     tracing::error!(
         corrupt_member_id = %format!("{id:x}"),
-        "a non-voting member has different data; no alarm is raised. Unless it runs this check itself, remove it and add it again"
+        "a non-voting member has different data; no alarm is raised. Unless it stops by itself, replace it"
     );
 }
 

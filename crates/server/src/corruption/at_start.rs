@@ -1,8 +1,9 @@
 //! The initial corruption check: a member that restarts does not serve if its data differs from a
-//! voter's.
+//! voter's, unless a majority agrees with it.
 
 use retcd_api::error::RpcError;
 use retcd_config::logging;
+use retcd_health::hash_comparison::HashComparison;
 use retcd_peer::client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::mvcc::HashKv;
@@ -20,6 +21,7 @@ pub enum InitialCheckError {
         member: u64,
         /// A majority of the voters agrees on a different hash.
         is_outvoted: bool,
+        revision: i64,
     },
 }
 
@@ -35,8 +37,15 @@ pub(crate) async fn check(node: &Node, reader: &Reader) -> Result<(), InitialChe
     let differing = peers.iter().filter(|peer| differs(member, &own, peer));
     if differing.filter(|peer| peer.is_voter).count() > 0 {
         let is_voter = reader.member(member).is_none_or(|it| !it.is_learner);
-        let is_outvoted = hashes::compare(member, is_voter, &own, &peers).names(member);
-        return Err(InitialCheckError::Inconsistent { member, is_outvoted });
+        let comparison = hashes::compare(member, is_voter, &own, &peers);
+        let is_outvoted = comparison.names(member);
+        if is_outvoted || !matches!(comparison, HashComparison::Outliers(_)) {
+            return Err(InitialCheckError::Inconsistent {
+                member,
+                is_outvoted,
+                revision: own.hash_revision,
+            });
+        }
     }
     tracing::info!(local_member_id, "initial corruption checking passed; no corruption");
     Ok(())

@@ -11,7 +11,6 @@ use retcd_state_machine::mvcc::HashKv;
 
 use super::alarm::{self, Confirmation};
 use super::hashes::{self, PeerHash};
-use super::own_data;
 use crate::node::Node;
 
 /// The compactions that need no further work, by their revisions.
@@ -37,18 +36,13 @@ enum Verdict {
     Disputed,
 }
 
-/// Periodically, the leader checks all members' hashes, and a learner checks its own.
+/// Periodically, the leader checks all members' hashes.
 pub(crate) async fn check(node: &Node, reader: &Reader, config: &Config) {
     let mut progress = Progress::default();
     while config.feature_gates.is_enabled(Gate::CompactHashCheck) {
         tokio::time::sleep(config.compact_hash_check_time).await;
         if node.status.is_leader() {
             check_as_leader(node, reader, &mut progress).await;
-        } else if own_data::is_checking_learner(node, reader)
-            && let Some(newest) = reader.compaction_hashes().first()
-            && newest.hash_revision > 0
-        {
-            own_data::stop_if_outvoted(node, reader, newest).await;
         }
     }
 }

@@ -5,7 +5,7 @@ use retcd_health::hash_comparison::{
     Content, Digest, HashComparison, HashReply, Incomparable, MemberHash,
 };
 use retcd_peer::client;
-use retcd_peer::requests::HashAnswer;
+use retcd_peer::requests::{HashAnswer, HashRequest};
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::HashKv;
@@ -118,10 +118,18 @@ pub(super) async fn fetch(
     member: &Member,
     revision: i64,
 ) -> Result<HashAnswer, client::Error> {
+    request(node, member, HashRequest { revision, ..HashRequest::default() }).await
+}
+
+pub(super) async fn request(
+    node: &Node,
+    member: &Member,
+    request: HashRequest,
+) -> Result<HashAnswer, client::Error> {
     // A hash is expensive, so the next URL is tried only after a whole timeout.
     let urls = u32::try_from(member.peer_urls.len()).unwrap_or(u32::MAX);
     let limit = node.database.hash_timeout().saturating_mul(urls);
-    node.membership.client_of(member).ask(limit, |client| client.hash_kv(revision)).await
+    node.membership.client_of(member).ask(limit, |client| client.hash(request)).await
 }
 
 /// The argument of a hash request for `revision`, in a store that is at this compact revision.
@@ -143,10 +151,11 @@ pub(super) fn own_digest(own: &HashKv) -> Digest {
     Digest { revision, content: Content::Hash { compact_revision, hash, has_keys: Some(has_keys) } }
 }
 
-/// An answer does not say whether the member has keys. It must have some if this member has.
+/// Unless an answer says whether the member has keys, it must have some if this member has.
 pub(super) fn peer_digest(answer: &HashAnswer, requested: i64, has_own_keys: bool) -> Digest {
     let HashAnswer { hash, compact_revision, .. } = *answer;
-    let content = Content::Hash { compact_revision, hash, has_keys: has_own_keys.then_some(true) };
+    let has_keys = answer.has_keys.or(has_own_keys.then_some(true));
+    let content = Content::Hash { compact_revision, hash, has_keys };
     Digest { revision: hashed_revision(answer, requested), content }
 }
 
@@ -175,7 +184,12 @@ pub(super) mod tests {
 
     /// The answer of a member at current `revision`.
     pub(crate) fn answer(hash: u32, revision: i64, compact_revision: i64) -> HashAnswer {
-        HashAnswer { header: HashHeader { revision }, hash, compact_revision, hash_revision: 0 }
+        HashAnswer {
+            header: HashHeader { revision },
+            hash,
+            compact_revision,
+            ..HashAnswer::default()
+        }
     }
 
     /// Voters with the IDs from 2 on. One without an answer lags.

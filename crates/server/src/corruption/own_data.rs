@@ -1,55 +1,232 @@
-//! A member's check of its own data against a majority of the voters, which starts its self-repair.
+//! A member's check of its own data against a majority of the voters.
+//!
+//! [`retcd_health::self_check`] has the schedule and the verdict. This file makes its requests, and
+//! stops the member that is outvoted.
 
 use std::time::{Duration, Instant};
 
+use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{AlarmMember, AlarmType};
-use retcd_state_machine::Reader;
+use retcd_config::Gate;
+use retcd_health::hash_comparison::Digest;
+use retcd_health::self_check::{
+    Answer, Comparison, Environment, Position, Refusal, SelfCheck, Settings, Subject, Verdict,
+};
+use retcd_peer::client::{self, Client};
+use retcd_peer::requests::HashRequest;
+use retcd_startup::divergence;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::mvcc::HashKv;
 use retcd_storage_thread::damage;
 
-use super::hashes;
-use crate::node::Node;
+use super::{alarm, hashes};
+use crate::node::{Node, Request};
+use crate::services::Services;
 
-const ALARM_POLL: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 /// Beside etcd members, the pause between two checks during one alarm doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// Checks this member's data while it has the CORRUPT alarm, since it would otherwise keep serving
-/// reads. Does nothing without `--self-heal`.
-///
-/// etcd members hash once per alarm, and again only while a voter's hash is missing.
-pub(crate) async fn check_on_alarm(node: &Node, reader: &Reader) {
-    let alarm = AlarmMember { member_id: node.local.member_id(), alarm: AlarmType::Corrupt as i32 };
-    let (mut due, mut pause) = (Some(Instant::now()), ALARM_POLL);
-    while node.failures.damage().is_enabled() {
-        tokio::time::sleep(ALARM_POLL).await;
-        if !reader.has_alarm(AlarmType::Corrupt) || !reader.alarms().contains(&alarm) {
-            (due, pause) = (Some(Instant::now()), ALARM_POLL);
-        } else if due.is_some_and(|due| due <= Instant::now())
-            && let Ok(own) = node.database.hash_kv(0).await
+/// Compares this member's data while all members are retcd. An etcd member applies no write while
+/// it hashes.
+pub(crate) async fn check(services: &Services) {
+    let Services { node, reader, config, .. } = services;
+    let is_on = |gate| !config.feature_gates.is_switched_off(gate);
+    let settings = Settings {
+        at_start: is_on(Gate::InitialCorruptCheck),
+        compaction_tick: is_on(Gate::CompactHashCheck).then_some(config.compact_hash_check_time),
+        is_periodic: config.compares_periodically,
+        // The leader's check covers the voters, but cannot stop another member.
+        period: config.corrupt_check_time.filter(|_| node.status.is_learner()),
+    };
+    let (member, mut had_alarm) = (Local(services), false);
+    let mut check = SelfCheck::new(settings, &member);
+    loop {
+        if !std::mem::replace(&mut had_alarm, has_own_alarm(services)) && had_alarm {
+            check.request(member.now());
+        }
+        if !reader.may_have_etcd_members()
+            && let Some(comparison) = check.step(&member).await
         {
-            let has_all_hashes = stop_if_outvoted(node, reader, &own).await;
-            if reader.may_have_etcd_members() {
-                pause = PAUSE_MAX.min(2 * pause);
-                due = (!has_all_hashes).then(|| Instant::now() + pause);
+            services.lineage.lock().note(&comparison);
+            react(services, &comparison).await;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+async fn react(services: &Services, comparison: &Comparison) {
+    let Services { node, reader, config, .. } = services;
+    let hex = |ids: &[u64]| ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(",");
+    let (same, other) = (hex(&comparison.matching), hex(&comparison.differing));
+    let revision = comparison.revision;
+    {
+        // A voter that was not compared this time may still differ.
+        let mut differing = services.health.differing.lock();
+        differing
+            .retain(|id| !comparison.matching.contains(id) && !comparison.differing.contains(id));
+        differing.extend(&comparison.differing);
+    }
+    match comparison.verdict {
+        Verdict::Confirmed if other.is_empty() => {
+            tracing::info!(revision, same, "a majority of the voters has this member's data");
+        }
+        Verdict::Confirmed => {
+            tracing::warn!(revision, same, other, "a voter's data differs from the majority's");
+        }
+        Verdict::Undecided if other.is_empty() => {
+            tracing::info!(revision, same, "too few voters could be compared with this member");
+        }
+        Verdict::Undecided => tracing::error!(
+            revision,
+            same,
+            other,
+            "members have different data, and too few voters could be compared to tell which is right"
+        ),
+        Verdict::NoMajority => {
+            tracing::error!(revision, same, other, "{}", alarm::NO_MAJORITY);
+            if node.status.is_full_voter() && !reader.has_alarm(AlarmType::Corrupt) {
+                alarm::raise(&node.proposer, 0);
             }
+        }
+        Verdict::Outvoted { is_replaceable } => {
+            tracing::error!(revision, other, "this member's data differs from the quorum's");
+            // With these flags, the operator expects the alarm that the leader would have raised.
+            let expects_alarm = config.corrupt_check_time.is_some()
+                || config.feature_gates.is_enabled(Gate::CompactHashCheck);
+            let request = alarm::activation(node.local.member_id());
+            if expects_alarm
+                && node.status.is_full_voter()
+                && let Ok(raised) = node.proposer.propose(Request::Alarm, &request, None)
+            {
+                let _ = tokio::time::timeout(node.local.election_timeout(), raised).await;
+            }
+            stop(services, revision, is_replaceable);
         }
     }
 }
 
-/// Whether this member is a learner that runs the checks for itself. It does not beside etcd
-/// members, which only the leader may ask for hashes.
-pub(super) fn is_checking_learner(node: &Node, reader: &Reader) -> bool {
-    node.status.is_learner() && node.local.profile().holds_keys && !reader.may_have_etcd_members()
+/// Stops this member. It replaces itself, or else does not start again on these files.
+fn stop(services: &Services, revision: i64, is_replaceable: bool) {
+    let Node { failures, local, .. } = &services.node;
+    if is_replaceable && failures.damage().is_enabled() {
+        failures.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
+    } else {
+        let (layout, directories) = (&local.profile().layout, local.directories());
+        failures.stop(divergence::mark(layout, directories, revision).to_string());
+    }
 }
 
-/// Stops this member as damaged if a majority of the voters agrees on another hash than `own`.
-/// Returns true if every voter's hash was comparable.
-pub(super) async fn stop_if_outvoted(node: &Node, reader: &Reader, own: &HashKv) -> bool {
-    let (id, peers) = (node.local.member_id(), hashes::fetch_all(node, reader, own).await);
-    if hashes::compare(id, !node.status.is_learner(), own, &peers).names(id) {
-        node.failures.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
+/// Stops a member that the initial corruption check has found to be outvoted. It has not joined
+/// Raft, so it only asks the voters whether their data is independent.
+pub(crate) async fn stop_before_start(services: &Services, revision: i64) {
+    let member = Local(services);
+    let mut is_replaceable = services.reader.may_have_etcd_members();
+    let (voters, mut independent) = (member.full_voters(), Vec::new());
+    if !is_replaceable && voters.contains(&member.id()) {
+        for &voter in voters.iter().filter(|voter| **voter != member.id()) {
+            let answer = member.hash(voter, Subject::Revision(revision)).await;
+            independent.extend(answer.ok().filter(|it| it.is_independent).map(|it| it.digest));
+        }
+        let count = |digest| independent.iter().filter(|it| *it == digest).count();
+        is_replaceable = independent.iter().any(|it| count(it) > voters.len() / 2);
     }
-    peers.iter().all(|peer| !peer.is_voter || peer.is_comparable(own))
+    stop(services, revision, is_replaceable);
+}
+
+/// Beside etcd members, checks this member's data while it has the CORRUPT alarm, since it would
+/// otherwise keep serving reads. Does nothing without `--self-heal`.
+///
+/// etcd members hash once per alarm, and again only while a voter's hash is missing.
+pub(crate) async fn check_beside_etcd(services: &Services) {
+    let Services { node, reader, .. } = services;
+    let (id, mut due, mut pause) = (node.local.member_id(), Some(Instant::now()), POLL);
+    while node.failures.damage().is_enabled() {
+        tokio::time::sleep(POLL).await;
+        if !has_own_alarm(services) || !reader.may_have_etcd_members() {
+            (due, pause) = (Some(Instant::now()), POLL);
+        } else if due.is_some_and(|due| due <= Instant::now())
+            && let Ok(own) = node.database.hash_kv(0).await
+        {
+            let peers = hashes::fetch_all(node, reader, &own).await;
+            if hashes::compare(id, !node.status.is_learner(), &own, &peers).names(id) {
+                stop(services, own.hash_revision, true);
+            }
+            let has_all_hashes = peers.iter().all(|it| !it.is_voter || it.is_comparable(&own));
+            pause = PAUSE_MAX.min(2 * pause);
+            due = (!has_all_hashes).then(|| Instant::now() + pause);
+        }
+    }
+}
+
+fn has_own_alarm(Services { node, reader, .. }: &Services) -> bool {
+    let alarm = AlarmMember { member_id: node.local.member_id(), alarm: AlarmType::Corrupt as i32 };
+    reader.has_alarm(AlarmType::Corrupt) && reader.alarms().contains(&alarm)
+}
+
+/// This member, as the environment of its check.
+struct Local<'a>(&'a Services);
+
+impl Environment for Local<'_> {
+    fn id(&self) -> u64 {
+        self.0.node.local.member_id()
+    }
+
+    fn now(&self) -> Duration {
+        self.0.node.local.now()
+    }
+
+    fn hash_duration(&self) -> Duration {
+        self.0.node.database.last_hash_took()
+    }
+
+    fn full_voters(&self) -> Vec<u64> {
+        self.0.reader.members().iter().filter(|it| it.is_full_voter()).map(|it| it.id).collect()
+    }
+
+    fn position(&self) -> Position {
+        let reader = &self.0.reader;
+        let (revision, compact_revision) = (reader.revision(), reader.compacted_revision());
+        Position { revision, compact_revision, generation: reader.generation() }
+    }
+
+    fn newest_compaction(&self) -> Option<Digest> {
+        self.0.reader.compaction_hashes().first().map(hashes::own_digest)
+    }
+
+    async fn catch_up(&self, member: u64) -> bool {
+        let Services { node, reader, .. } = self.0;
+        if member == self.id() {
+            // A member that has just joined learns only now who the others are.
+            return node.reads.read_barrier().await.is_ok() && !reader.may_have_etcd_members();
+        }
+        // A member that has not published itself may be etcd.
+        let Some(peer) = reader.member(member).filter(|_| reader.is_retcd(member)) else {
+            return false;
+        };
+        let limit = node.local.request_timeout();
+        node.membership.client_of(&peer).ask(limit, Client::read_barrier).await.is_ok()
+    }
+
+    async fn hash(&self, member: u64, subject: Subject) -> Result<Answer, Refusal> {
+        let Services { node, reader, .. } = self.0;
+        let (Subject::Revision(revision) | Subject::Compaction(revision)) = subject;
+        if member == self.id() {
+            let own = node.database.hash_kv(revision).await.map_err(|_| Refusal::Silent)?;
+            let (digest, current_revision) = (hashes::own_digest(&own), own.current_revision);
+            return Ok(Answer { digest, current_revision, is_independent: false });
+        }
+        let is_compaction = matches!(subject, Subject::Compaction(_));
+        let request = HashRequest { revision, is_self_check: true, is_compaction };
+        let peer = reader.member(member).ok_or(Refusal::Silent)?;
+        match hashes::request(node, &peer, request).await {
+            Ok(answer) => Ok(Answer {
+                digest: hashes::peer_digest(&answer, revision, false),
+                current_revision: answer.header.revision,
+                is_independent: answer.is_independent,
+            }),
+            Err(client::Error::Rpc(RpcError::FutureRev)) => Err(Refusal::FutureRevision),
+            Err(client::Error::Rpc(RpcError::Compacted)) => Err(Refusal::Compacted),
+            Err(_) => Err(Refusal::Silent),
+        }
+    }
 }

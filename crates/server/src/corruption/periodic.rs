@@ -6,11 +6,11 @@ use retcd_health::hash_comparison::HashComparison;
 use retcd_state_machine::Reader;
 use retcd_state_machine::mvcc::HashKv;
 
+use super::alarm;
 use super::hashes::{self, PeerHash, own_digest};
-use super::{alarm, own_data};
 use crate::node::Node;
 
-/// Periodically, the leader checks all members' hashes, and a learner checks its own.
+/// Periodically, the leader checks all members' hashes.
 pub(crate) async fn check(node: &Node, reader: &Reader, config: &Config) {
     let Some(period) = config.corrupt_check_time else { return };
     tracing::info!(
@@ -20,11 +20,7 @@ pub(crate) async fn check(node: &Node, reader: &Reader, config: &Config) {
     );
     loop {
         tokio::time::sleep(period).await;
-        if own_data::is_checking_learner(node, reader) {
-            if let Ok(own) = node.database.hash_kv(0).await {
-                own_data::stop_if_outvoted(node, reader, &own).await;
-            }
-        } else if node.status.is_leader()
+        if node.status.is_leader()
             && let Err(error) = check_as_leader(node, reader).await
         {
             tracing::warn!(%error, "failed to check hash KV");

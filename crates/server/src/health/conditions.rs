@@ -53,6 +53,10 @@ pub(crate) fn current(health: &Health) -> Vec<Condition> {
         Code::ShadowDiffers,
         health.calls.shadow.as_ref().and_then(|shadow| shadow.problem()).as_deref(),
     );
+    for voter in health.differing.lock().iter().filter_map(|id| health.reader.member(*id)) {
+        let text = format!("this member and the voter {:x} have different data", voter.id);
+        add(Code::DataDiffers, Some(&text));
+    }
     add(Code::ForeignHistory, node.history_problem().as_deref());
     add(Code::ForeignCalls, foreign_calls(health).as_deref());
     // A write also waits while the disk is full, which is a condition of its own.

@@ -37,6 +37,8 @@ pub(crate) struct Health {
     backup: Option<BackupStatus>,
     /// Set by [`conditions::probe_reads`].
     has_slow_reads: AtomicBool,
+    /// The voters that had other data than this member at its last comparison.
+    pub(crate) differing: Mutex<Vec<u64>>,
     /// One permit: overviews are computed one at a time.
     reporting: Arc<Semaphore>,
     rollback: migration::DiskFacts,
@@ -66,6 +68,7 @@ impl Health {
             self_repair,
             backup,
             has_slow_reads: AtomicBool::new(false),
+            differing: Mutex::default(),
             reporting: Arc::new(Semaphore::new(1)),
         }
     }

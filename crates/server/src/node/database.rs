@@ -67,6 +67,11 @@ impl Database {
         self.local.request_timeout() + FACTOR * *self.last_hash_took.lock()
     }
 
+    /// The duration of the last hash of the current data.
+    pub(crate) fn last_hash_took(&self) -> Duration {
+        *self.last_hash_took.lock()
+    }
+
     pub(crate) async fn defragment(&self) -> Result<(), RpcError> {
         self.storage.defragment().await?.map_err(|failure| self.failures.fail(&failure))
     }

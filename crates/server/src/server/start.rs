@@ -237,6 +237,7 @@ impl Member {
             tokens,
             status,
             encryption,
+            retcd_health::self_check::Lineage::new(is_new),
         ));
         threads.start(committer.clone(), storage_loop).map_err(Error::Thread)?;
         access_log.as_deref().map(AccessLog::start).transpose().map_err(Error::Thread)?;
@@ -259,10 +260,7 @@ impl Member {
 fn storage_settings(config: &Config, profile: &MemberProfile) -> storage_thread::Settings {
     let count = |number| usize::try_from(number).unwrap_or(usize::MAX);
     storage_thread::Settings {
-        flush: storage_thread::FlushPolicy {
-            interval: config.backend_batch_interval,
-            interval_max: config.backend_batch_interval_max,
-        },
+        flush_interval: config.backend_batch_interval,
         compaction_records: count(config.compaction_batch_limit),
         compaction_pause: config.compaction_sleep_interval,
         snapshot_entries: config.snapshot_count,

@@ -54,7 +54,8 @@ const TASKS: &[Task] = &[
     // Corruption checks.
     task(NotShadow, |s| periodic::check(&s.node, &s.reader, &s.config).boxed()),
     task(NotShadow, |s| compactions::check(&s.node, &s.reader, &s.config).boxed()),
-    task(WithKeys, |s| own_data::check_on_alarm(&s.node, &s.reader).boxed()),
+    task(WithKeys, |s| own_data::check(s).boxed()),
+    task(WithKeys, |s| own_data::check_beside_etcd(s).boxed()),
     task(All, |s| scrub::run(&s.node, &s.reader).boxed()),
     // Health and load.
     task(All, |s| memory_account::run(&s.node).boxed()),

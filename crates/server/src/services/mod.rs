@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_config::Config;
+use retcd_health::self_check::Lineage;
 use retcd_state_machine::Reader;
 use retcd_storage_thread::encryption::Encryption;
 use retcd_telemetry::reminder::Reminder;
@@ -59,6 +60,7 @@ pub(crate) struct Services {
     pub(crate) encryption: Arc<Encryption>,
     pub(crate) health: Health,
     pub(crate) self_repair: Arc<SelfRepair>,
+    pub(crate) lineage: parking_lot::Mutex<Lineage>,
     join_tokens: JoinTokens,
     backup: Option<BackupStatus>,
     pub(crate) grpc_health: GrpcHealth,
@@ -79,6 +81,7 @@ impl Services {
         tokens: Tokens,
         backup: Option<BackupStatus>,
         encryption: Arc<Encryption>,
+        lineage: Lineage,
     ) -> Self {
         let headers = Headers::new(node.local.cluster_id(), node.local.member_id());
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
@@ -116,6 +119,7 @@ impl Services {
             encryption,
             health,
             self_repair,
+            lineage: lineage.into(),
             join_tokens: JoinTokens::default(),
             backup,
             grpc_health: GrpcHealth::default(),

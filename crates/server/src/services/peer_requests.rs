@@ -155,7 +155,14 @@ impl PeerRequests for PeerService {
         })
     }
 
-    fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>> {
+    fn has_independent_data(&self) -> bool {
+        self.services.lineage.lock().is_independent(self.services.reader.generation())
+    }
+
+    fn hash_kv(
+        &self,
+        request: retcd_peer::requests::HashRequest,
+    ) -> BoxFuture<Result<HashKv, RpcError>> {
         let services = self.services.clone();
         Box::pin(async move {
             if !services.node.local.profile().holds_keys {
@@ -167,7 +174,10 @@ impl PeerRequests for PeerService {
                     "this member is a shadow, and takes no part in corruption checks",
                 ));
             }
-            services.node.database.hash_kv(revision).await
+            if request.is_compaction {
+                return services.reader.stored_hash_kv(request.revision).ok_or(RpcError::Compacted);
+            }
+            services.node.database.hash_kv(request.revision).await
         })
     }
 

@@ -104,8 +104,11 @@ pub struct Lessor {
     checkpoints: Queue,
     /// The time from which leases were extended at the last promotion.
     promoted: Instant,
-    /// Leases for which this primary has returned a checkpoint, which may have been proposed.
-    checkpointed: BTreeSet<i64>,
+    /// For each lease, the checkpoints that this primary has returned and not applied. They may have
+    /// been proposed.
+    unapplied: BTreeMap<i64, u64>,
+    /// All entries of earlier leaders are applied, so further checkpoints are this primary's.
+    has_inherited: bool,
     /// Is added to every time that this lessor is given.
     clock_lead: Duration,
 }
@@ -142,7 +145,8 @@ impl Lessor {
             expiries: Queue::default(),
             checkpoints: Queue::default(),
             promoted: 0,
-            checkpointed: BTreeSet::new(),
+            unapplied: BTreeMap::new(),
+            has_inherited: false,
             clock_lead: Duration::ZERO,
         }
     }
@@ -184,7 +188,7 @@ impl Lessor {
     /// Ends a lease. Returns its keys, ascending: the caller deletes them in one revision.
     pub fn revoke(&mut self, id: i64) -> Result<Vec<Box<[u8]>>, NotFound> {
         let entry = self.leases.remove(&id).ok_or(NotFound(id))?;
-        self.checkpointed.remove(&id);
+        self.unapplied.remove(&id);
         self.expiries.sweep(self.leases.len(), |item| is_queued(&self.leases, item));
         self.checkpoints.sweep(self.leases.len(), |item| of_lease(&self.leases, item).is_some());
         self.attached_bytes -= entry.keys.iter().map(|key| attached_bytes(key)).sum::<u64>();
@@ -270,7 +274,7 @@ impl Lessor {
         Ok(Renewed {
             ttl_secs: entry.ttl_secs,
             needs_checkpoint_clear: (entry.remaining_ttl_secs > 0
-                || self.checkpointed.contains(&id))
+                || self.unapplied.contains_key(&id))
                 && !is_on(Mutant::CheckpointOutlivesRenewal),
         })
     }
@@ -348,6 +352,7 @@ impl Lessor {
         if !self.is_primary {
             return;
         }
+        self.has_inherited = true;
         for entry in self.leases.values_mut().filter(|entry| entry.remaining_ttl_secs == 0) {
             // The revocation of a lease that was returned as expired may be in the log.
             if entry.queued <= entry.expiry {
@@ -364,7 +369,8 @@ impl Lessor {
         self.is_primary = false;
         self.expiries.clear();
         self.checkpoints.clear();
-        self.checkpointed.clear();
+        self.unapplied.clear();
+        self.has_inherited = false;
         for entry in self.leases.values_mut() {
             (entry.expiry, entry.queued) = (NEVER, NEVER);
         }
@@ -430,9 +436,9 @@ impl Lessor {
             self.checkpoints.push(Item { time: next, ..item });
             let left = entry.expiry.saturating_sub(now);
             let remaining_ttl = i64::try_from(left.div_ceil(NANOS_PER_SEC)).unwrap_or(i64::MAX);
-            // With little time left the checkpoint would not outlast the interval; with the full time it is not needed.
-            if left > self.checkpoint_interval() && remaining_ttl < entry.ttl_secs {
-                self.checkpointed.insert(item.id);
+            // 0 would clear the checkpoint, and with the full time none is needed.
+            if (1..entry.ttl_secs).contains(&remaining_ttl) {
+                *self.unapplied.entry(item.id).or_default() += 1;
                 due.push(LeaseCheckpoint { id: item.id, remaining_ttl });
             }
         }
@@ -448,7 +454,19 @@ impl Lessor {
         entry.remaining_ttl_secs = remaining_ttl_secs.max(0);
         if self.is_primary && entry.remaining_ttl_secs == 0 {
             entry.expiry = entry.expiry.max(after(self.promoted, entry.ttl_secs));
+        } else if self.has_inherited
+            && let Some(unapplied) = self.unapplied.get_mut(&id)
+        {
+            *unapplied -= 1;
+            if *unapplied == 0 {
+                self.unapplied.remove(&id);
+            }
         }
+    }
+
+    /// The leases with a stored checkpoint. Looks at all leases.
+    pub fn checkpointed(&self) -> impl Iterator<Item = i64> {
+        self.leases.iter().filter(|(_, entry)| entry.remaining_ttl_secs > 0).map(|(id, _)| *id)
     }
 
     /// The lease as it is stored in the backend.
@@ -547,6 +565,21 @@ mod tests {
         assert!(lessor.is_empty());
         lessor.grant(7, 2, SECOND).unwrap();
         assert_eq!(lessor.take_expired(3 * SECOND, 10), [7]);
+    }
+
+    #[test]
+    fn renewals_need_the_log_only_until_the_checkpoint_is_cleared() {
+        let mut lessor = lessor();
+        lessor.promote(Duration::ZERO, SECOND);
+        lessor.extend_inherited();
+        lessor.grant(1, 400, Duration::ZERO).unwrap();
+        let now = 300 * SECOND;
+        let due = LeaseCheckpoint { id: 1, remaining_ttl: 100 };
+        assert_eq!(lessor.due_checkpoints(now, 10), [due]);
+        for (applied, needs_clear) in [(0, true), (100, true), (0, false)] {
+            lessor.checkpoint(1, applied);
+            assert_eq!(lessor.keep_alive(1, now).unwrap().needs_checkpoint_clear, needs_clear);
+        }
     }
 
     #[test]

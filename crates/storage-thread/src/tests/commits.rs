@@ -21,21 +21,6 @@ fn the_hash_of_the_first_compaction_is_completed_in_the_background() {
 }
 
 #[test]
-fn roles_are_pending_metadata_but_keys_are_not() {
-    let mut member = Fixture::start(&full_batch(1));
-    let reader = member.machine.reader();
-    member.put("a", "1");
-    member.flush();
-    member.put("a", "2");
-    assert!(!reader.has_pending_metadata());
-    let role = pb::AuthRoleAddRequest { name: "reader".into() };
-    member.apply(&pb::InternalRaftRequest { auth_role_add: Some(role), ..Default::default() });
-    assert!(reader.has_pending_metadata());
-    member.flush();
-    assert!(!reader.has_pending_metadata());
-}
-
-#[test]
 fn a_raft_snapshot_is_saved_after_so_many_entries() {
     let mut member = Fixture::start_with(&full_batch(3), 6);
     member.put("the", "sixth entry");

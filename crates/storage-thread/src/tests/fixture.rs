@@ -30,8 +30,7 @@ use tempfile::TempDir;
 use crate::disk_space::DiskSpace;
 use crate::error::Error;
 use crate::{
-    Export, Exporter, FlushPolicy, Importer, Inputs, Settings, StorageHandle, StorageLoop, channel,
-    damage,
+    Export, Exporter, Importer, Inputs, Settings, StorageHandle, StorageLoop, channel, damage,
 };
 
 /// All entries of a database, by bucket.
@@ -78,10 +77,7 @@ impl Fixture {
             log_bytes: 0,
             importer: Importer::new(&layout, Options::default(), metrics.clone(), memory()),
             settings: Settings {
-                flush: FlushPolicy {
-                    interval: Duration::from_secs(3600),
-                    interval_max: Duration::from_secs(3600),
-                },
+                flush_interval: Duration::from_secs(3600),
                 compaction_records: 1000,
                 compaction_pause: Duration::ZERO,
                 snapshot_entries,

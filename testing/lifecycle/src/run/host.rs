@@ -75,6 +75,8 @@ pub(super) enum Damage {
     None,
     /// A bit is flipped. The member has not noticed it, and may never read it.
     Latent,
+    /// Its data differs from the others', and it has not noticed that yet.
+    Diverged,
     /// The member has reported damage, and has not been replaced yet.
     Reported,
     /// Its log is deleted.

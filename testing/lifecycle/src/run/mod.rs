@@ -61,6 +61,8 @@ struct Run {
     lineage: Lineage,
     /// During an incident the model does not predict what members do, so any of them may exit.
     has_incident: bool,
+    /// A member has been given other data than the rest.
+    has_diverged: bool,
     /// Pairs of hosts that cannot reach each other.
     cut_links: Vec<[usize; 2]>,
     rng: Rng,
@@ -116,6 +118,7 @@ impl Run {
             held_release: None,
             lineage: Lineage::Chain,
             has_incident: false,
+            has_diverged: false,
             cut_links: Vec::new(),
             rng: Rng::from_seed(story.seed),
             step: "setup".to_owned(),

@@ -179,6 +179,8 @@ impl Settings {
             (host.kind == Kind::Arbiter, "--arbiter"),
             (!self.has(Choice::Compression), "--compress-values=false"),
             (self.has(Choice::ReplaceAfter), "--replace-after=1h"),
+            // A story ends before the default interval.
+            (self.has(Choice::FrequentSnapshots), "--compact-hash-check-time=1s"),
             (
                 self.has(Choice::LegacyAccess) && host.program == Program::Current,
                 "--allow-legacy-access",

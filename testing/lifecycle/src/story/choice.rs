@@ -138,6 +138,7 @@ words! {
         LoseSeveralDisks = "lose-several-disks",
         LoseLog = "lose-log",
         FlipBit = "flip-bit",
+        Diverge = "diverge",
         FullDisk = "full-disk",
         ReadOnlyDisk = "read-only-disk",
         CorruptAlarm = "corrupt-alarm",

@@ -262,6 +262,7 @@ impl Generator {
             let file = it.pick(&[File::ALL, &[File::Database]].concat());
             Step::FlipBit { host: it.host(), file, when: it.pick(Moment::ALL) }
         });
+        faults.extend([(|it| Step::Diverge { host: it.host() }) as Draw; 3]);
         faults.push(|_| Step::RaiseAlarm {});
         if self.setup.contains(&Choice::TwoAndArbiter) {
             // What an arbiter can do depends on how far a member lags.

@@ -124,6 +124,8 @@ steps! {
     LoseDisks = "lose-disks" { hosts: Picks },
     LoseLog = "lose-log" { host: Pick },
     FlipBit = "flip-bit" { host: Pick, file: File, when: Moment },
+    /// A record changes in the database of a stopped member, with checksums that fit.
+    Diverge = "diverge" { host: Pick },
     /// The disk of a host is full for some seconds.
     FillDisk = "fill-disk" { host: Pick },
     /// Raises the CORRUPT alarm, which stays until a step needs to write.

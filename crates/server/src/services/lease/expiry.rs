@@ -11,21 +11,34 @@ use crate::node::{LocalMember, Node, Proposer, Request};
 /// How often the leader looks for expired leases, as in etcd.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Revokes expired leases. With the gate `LeaseCheckpoint`, also checkpoints the remaining TTLs of
-/// long leases.
+/// Revokes expired leases, and checkpoints the remaining TTLs of long ones. Where etcd may become
+/// the leader, checkpoints need the gate `LeaseCheckpoint`.
 pub(crate) async fn run(node: &Node, reader: &Reader, config: &Config) {
     let Node { local, status, proposer, .. } = node;
-    let writes_checkpoints = config.feature_gates.is_enabled(Gate::LeaseCheckpoint);
+    let has_gate = config.feature_gates.is_enabled(Gate::LeaseCheckpoint);
+    let is_off = config.feature_gates.is_switched_off(Gate::LeaseCheckpoint);
+    // The term in which this member has found that no checkpoint is left.
+    let mut cleared_term = None;
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         interval.tick().await;
         let Some(term) = status.leading_term() else { continue };
         revoke_expired(local, proposer, reader, term);
-        if writes_checkpoints {
-            leases::write_checkpoints(reader, local.now(), |checkpoints| {
-                let _ = proposer.propose_as_leader(term, Request::LeaseCheckpoint, &checkpoints);
-            });
+        let propose = |checkpoints| {
+            let _ = proposer.propose_as_leader(term, Request::LeaseCheckpoint, &checkpoints);
+        };
+        if has_gate || !is_off && !reader.follows_etcd_rules() {
+            leases::write_checkpoints(reader, local.now(), propose);
+            cleared_term = None;
+        } else if cleared_term != Some(term)
+            && (is_off || reader.may_have_etcd_members() || reader.downgrade().is_enabled)
+        {
+            // The log may still have checkpoints to apply.
+            let is_applied = node.reads.read_barrier().await.is_ok();
+            if is_applied && leases::clear_checkpoints(reader, propose) {
+                cleared_term = Some(term);
+            }
         }
     }
 }

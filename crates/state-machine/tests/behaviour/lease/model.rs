@@ -97,7 +97,7 @@ impl Model {
             }
             lease.checkpoint_due = self.now + INTERVAL;
             let ceil = left.as_secs() + u64::from(left.subsec_nanos() > 0);
-            if left > INTERVAL && i64::try_from(ceil).unwrap() < lease.granted {
+            if ceil > 0 && i64::try_from(ceil).unwrap() < lease.granted {
                 lease.has_checkpoint = true;
                 due.insert(*id, i64::try_from(ceil).unwrap());
             }

@@ -72,11 +72,22 @@ impl Run {
         let host = &mut self.hosts[slot];
         let running = host.running.as_mut().expect("the caller has checked it");
         let status = running.process.ended().map(|_| running.process.wait(Duration::ZERO));
-        if running.read_log().iter().any(|line| line.contains("files of this member are damaged")) {
+        let lines = running.read_log();
+        let says = |text: &str| lines.iter().any(|line| line.contains(text));
+        if says("this member's data differs from the quorum's") {
+            if !matches!(host.damage, Damage::Diverged | Damage::Reported) {
+                return Err(violated("an intact member is outvoted", &host.name));
+            }
+            host.damage = Damage::Reported;
+        }
+        if !self.has_diverged && (says("voter's data differs") || says("have different data")) {
+            return Err(violated("a member finds a difference that nobody has made", &host.name));
+        }
+        if says("files of this member are damaged") {
             match host.damage {
                 Damage::Latent => host.damage = Damage::Reported,
                 Damage::Reported | Damage::LostLog => {}
-                Damage::None => {
+                Damage::None | Damage::Diverged => {
                     let detail = format!("{}: {}", host.name, host.complaint());
                     return Err(violated("a member reports damage that nobody has done", detail));
                 }

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod console;
+mod divergence;
 mod faults;
 mod hold;
 mod limits;
@@ -108,6 +109,7 @@ impl Run {
                 self.lose_log(host).await
             }
             Step::FlipBit { host, file, when } => self.flip_bit(host, file, when).await,
+            Step::Diverge { host } => self.diverge(host).await,
             Step::FillDisk { host } => self.fill_disk(host).await,
             Step::RaiseAlarm {} => self.raise_alarm().await,
             Step::Reschedule { hosts, names } => self.reschedule(hosts, names).await,

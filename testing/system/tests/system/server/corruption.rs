@@ -10,6 +10,7 @@ use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, PutRequest, RangeRequest,
 };
+use retcd_api::retcdpb::ConditionsRequest;
 use retcd_state_machine::backend::{Backend, Batch};
 use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::Bucket;
@@ -23,8 +24,12 @@ use retcd_testkit::{
 use crate::fixture::{put, revision};
 
 pub(crate) const VALUE: &[u8] = b"a value that is found in a file";
-const COMPACT_HASH_CHECK: [&str; 2] =
-    ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"];
+/// Lets a member start on other data, so that another check has to find it.
+pub(crate) const NO_CHECK_AT_START: &str = "--feature-gates=InitialCorruptCheck=false";
+const COMPACT_HASH_CHECK: [&str; 2] = [
+    "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=false",
+    "--compact-hash-check-time=200ms",
+];
 
 #[tokio::test]
 async fn initial_corrupt_check_prevents_the_start() {
@@ -68,14 +73,20 @@ async fn the_initial_check_compares_a_member_that_stopped_at_its_compact_revisio
 
 #[tokio::test]
 async fn the_periodic_check_raises_an_alarm() {
-    let args = ["--corrupt-check-time", "200ms", "--self-heal=false"];
+    let args = ["--corrupt-check-time", "200ms", "--self-heal=false", NO_CHECK_AT_START];
     let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&args)).await;
     expect_alarm(&mut cluster, corrupt).await;
 }
 
 #[tokio::test]
 async fn a_corrupt_leader_raises_the_alarm_for_itself() {
-    let args = ["--corrupt-check-time", "200ms", "--self-heal=false", "--leader-priority=1"];
+    let args = [
+        "--corrupt-check-time",
+        "200ms",
+        "--self-heal=false",
+        "--leader-priority=1",
+        NO_CHECK_AT_START,
+    ];
     let checking = MemberPlan::of(&server_binary()).with_args(&args);
     let members = vec![checking, MemberPlan::new(), MemberPlan::new()];
     let mut cluster = Cluster::start(Plan::of(members)).await;
@@ -90,7 +101,7 @@ async fn a_corrupt_leader_raises_the_alarm_for_itself() {
 /// The two healthy voters form a majority by lacking the corrupt one's revision.
 #[tokio::test]
 async fn a_dead_peer_url_does_not_hide_that_a_voter_lacks_a_revision() {
-    let args = ["--corrupt-check-time", "200ms", "--self-heal=false"];
+    let args = ["--corrupt-check-time", "200ms", "--self-heal=false", NO_CHECK_AT_START];
     let mut cluster = Cluster::start(Plan::new(3).with_args(&args)).await;
     let leader = cluster.leader().await;
     let [corrupt, healthy] = cluster.others(&[leader])[..] else { unreachable!() };
@@ -172,13 +183,15 @@ async fn beside_etcd_a_corrupt_member_with_the_alarm_stops_serving() {
         .expect("the data of this member differ from those of the others", CLUSTER_TIMEOUT);
 }
 
-/// Once at its start, and once by the alarm of the leader.
+/// By default, by the initial check, and by the alarm of the leader.
 #[tokio::test]
 async fn a_member_with_other_data_than_the_majority_replaces_itself() {
-    for check in
-        [["--feature-gates", "InitialCorruptCheck=true"], ["--corrupt-check-time", "200ms"]]
-    {
-        let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&check)).await;
+    for check in [
+        &[][..],
+        &["--feature-gates=InitialCorruptCheck=true"],
+        &["--corrupt-check-time=200ms", NO_CHECK_AT_START],
+    ] {
+        let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(check)).await;
         cluster.process(corrupt).expect("this member has caught up", 2 * CLUSTER_TIMEOUT);
         let leader = cluster.leader().await;
         cluster.until("the alarm ends", async |it| alarms(it, leader).await.is_empty()).await;
@@ -186,6 +199,72 @@ async fn a_member_with_other_data_than_the_majority_replaces_itself() {
         let read = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
         assert_eq!(kv.range(read).await.unwrap().into_inner().kvs[0].value, VALUE);
     }
+}
+
+/// All members have restarted, so none knows where its database came from.
+#[tokio::test]
+async fn a_member_that_possible_copies_outvote_keeps_its_files_and_stays_down() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    let value = PutRequest { value: VALUE.into(), ..put("k", "") };
+    client_of(&cluster, 0).put(value).await.unwrap();
+    for slot in 0..3 {
+        cluster.stop(slot).await;
+    }
+    change_value(&cluster.data_dir(0).join("member/snap/db"));
+    (0..3).for_each(|slot| cluster.start_again(slot));
+    for is_restart in [false, true] {
+        if is_restart {
+            cluster.kill(0);
+            cluster.start_again(0);
+        }
+        assert_eq!(cluster.process(0).wait(CLUSTER_TIMEOUT).code(), Some(1));
+        let output = cluster.process(0).last_lines(usize::MAX);
+        assert!(output.contains("so it serves no clients and keeps its files"), "{output}");
+        assert!(!is_restart || !output.contains("serving client traffic"), "{output}");
+    }
+    assert!(!cluster.data_dir(0).join("member.damaged").exists());
+    cluster.until("a put", async |it| client_of(it, 1).put(put("k", "v")).await.is_ok()).await;
+    assert_eq!(alarms(&cluster, 1).await, []);
+}
+
+#[tokio::test]
+async fn a_compaction_finds_a_diverged_member_without_an_alarm() {
+    let args = [NO_CHECK_AT_START, "--compact-hash-check-time=200ms", "--self-heal=false"];
+    let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&args)).await;
+    let leader = cluster.leader().await;
+    let client = client_of(&cluster, leader);
+    let revision = revision(client.put(put("other", "v")).await.unwrap().header);
+    client.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+    assert_eq!(cluster.process(corrupt).wait(CLUSTER_TIMEOUT).code(), Some(1));
+    client.put(put("other", "v")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_silent_voter_delays_the_verdict_and_raises_no_alarm() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    cluster.stop(2).await;
+    cluster.leader().await;
+    corrupt(&mut cluster, 1).await;
+    for _ in 0..2 {
+        cluster.process(1).expect("too few voters could be compared to tell", CLUSTER_TIMEOUT);
+    }
+    assert_eq!(alarms(&cluster, 0).await, []);
+    let conditions = format!(
+        "{:?}",
+        client_of(&cluster, 1).inspection().conditions(ConditionsRequest::default()).await.unwrap()
+    );
+    assert!(conditions.contains("have different data"), "{conditions}");
+    cluster.start_again(2);
+    cluster.process(1).expect("this member's data differs from the quorum's", CLUSTER_TIMEOUT);
+}
+
+#[tokio::test]
+async fn two_voters_with_different_data_raise_the_alarm_for_member_0() {
+    let mut cluster = Cluster::start(Plan::new(2)).await;
+    corrupt(&mut cluster, 1).await;
+    cluster.until("an alarm", async |it| !alarms_if_known(it, 0).await.is_empty()).await;
+    let expected = AlarmMember { member_id: 0, alarm: AlarmType::Corrupt as i32 };
+    assert_eq!(alarms(&cluster, 0).await, [expected]);
 }
 
 #[tokio::test]
@@ -221,13 +300,11 @@ async fn with_compacting_follower(args: &[&str]) -> Cluster {
     let slow = ["--compaction-batch-limit=1", "--compaction-sleep-interval=1h"];
     let members = vec![
         checking.with_args(&["--leader-priority=1"]),
-        MemberPlan::new(),
+        MemberPlan::new().with_args(&[NO_CHECK_AT_START]),
         MemberPlan::new().with_args(&slow),
     ];
     let mut cluster = Cluster::start(Plan::of(members).with_args(args)).await;
     cluster.until("member 0 leads", async |it| it.leader().await == 0).await;
-    corrupt(&mut cluster, 1).await;
-    cluster.leader().await;
     let (client, mut newest) = (client_of(&cluster, 0), 0);
     for _ in 0..20 {
         newest = revision(client.put(put("overwritten", "v")).await.unwrap().header);
@@ -239,7 +316,10 @@ async fn with_compacting_follower(args: &[&str]) -> Cluster {
         })
         .await;
     cluster.restart(2).await;
-    client.compact(CompactionRequest { revision: newest, physical: false }).await.unwrap();
+    cluster.process(2).expect("a majority of the voters has this member's data", CLUSTER_TIMEOUT);
+    corrupt(&mut cluster, 1).await;
+    cluster.leader().await;
+    client.compact(CompactionRequest { revision: newest + 1, physical: false }).await.unwrap();
     cluster
 }
 

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use retcd_sim::{Counts, Plan, Run, check, simulate};
+use retcd_sim::{Counts, Plan, Run, check, divergence, simulate};
 
 /// How long seeds are run with `LONG_TESTS`: enough for hundreds.
 const DURATION: Duration = Duration::from_secs(20);
@@ -136,4 +136,18 @@ fn promoted_shadows_leave_without_campaigning() {
     let sum =
         run_seeds(|seed| Plan { has_shadows: true, ..Plan::with_newcomers(seed) }, DURATION / 2);
     assert!(sum.runs < 100 || sum.newcomers.shadows_departed > sum.runs, "{sum:?}");
+}
+
+/// The same variables choose the seeds.
+#[test]
+fn diverged_members_are_found_and_intact_ones_are_not_accused() {
+    let first = from_environment("SIM_FIRST").unwrap_or(0);
+    let seeds = from_environment("SIM_SEEDS").unwrap_or(3 * SEEDS_MIN);
+    let mut sum = divergence::Counts::default();
+    for seed in first..first + seeds {
+        assert_eq!(divergence::simulate(seed, &mut sum), Ok(()));
+    }
+    println!("{sum:#?}");
+    let cases = [sum.replaced, sum.stopped, sum.outvoted_by_copies, sum.alarms];
+    assert!(seeds < SEEDS_MIN || !cases.contains(&0), "{sum:?}");
 }
