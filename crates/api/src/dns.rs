@@ -255,14 +255,31 @@ impl Resolver {
         Ok(services)
     }
 
-    /// The addresses of a host, whose name the search list may complete.
-    pub async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, Error> {
-        self.search(name, |name| async move { self.addresses_of_full_name(&name).await }).await
+    /// The addresses of a host, whose name the search list may complete. `on_answer` gets each query
+    /// that a server has answered, and whether it has records.
+    pub async fn addresses(
+        &self,
+        name: &str,
+        on_answer: impl Fn(String, bool),
+    ) -> Result<Vec<IpAddr>, Error> {
+        let on_answer = &on_answer;
+        self.search(name, |name| async move { self.addresses_of_full_name(&name, on_answer).await })
+            .await
     }
 
-    async fn addresses_of_full_name(&self, name: &str) -> Result<Vec<IpAddr>, Error> {
-        let v4 = pin!(self.look_up(name, TYPE::A, address));
-        let v6 = pin!(self.look_up(name, TYPE::AAAA, address));
+    async fn addresses_of_full_name(
+        &self,
+        name: &str,
+        on_answer: &impl Fn(String, bool),
+    ) -> Result<Vec<IpAddr>, Error> {
+        let look_up = |kind| async move {
+            let found = self.look_up(name, kind, address).await;
+            if found.as_ref().err().is_none_or(Error::is_missing) {
+                on_answer(format!("{name} {kind:?}"), found.is_ok());
+            }
+            found
+        };
+        let (v4, v6) = (pin!(look_up(TYPE::A)), pin!(look_up(TYPE::AAAA)));
         let (Either::Left((first, other)) | Either::Right((first, other))) = select(v4, v6).await;
         match first {
             Ok(mut found) => {
@@ -741,9 +758,15 @@ mod tests {
         });
         let search = Search { domains: vec!["first".to_owned(), "second".to_owned()], dots: 1 };
         let resolver = Resolver { search, attempts: 1, ..resolver(&[server]) };
-        assert_eq!(resolver.addresses("a.b").await.unwrap(), [IpAddr::from([127, 0, 0, 1])]);
-        assert!(resolver.addresses("other").await.unwrap_err().is_missing());
-        assert!(!resolver.addresses("silent").await.unwrap_err().is_missing());
+        let answers = std::cell::RefCell::new(Vec::new());
+        let addresses =
+            |name| resolver.addresses(name, |it, has| answers.borrow_mut().push((it, has)));
+        assert_eq!(addresses("a.b").await.unwrap(), [IpAddr::from([127, 0, 0, 1])]);
+        assert!(addresses("other").await.unwrap_err().is_missing());
+        assert!(!addresses("silent").await.unwrap_err().is_missing());
+        let answer = |query| answers.borrow().iter().find(|it| it.0 == query).map(|it| it.1);
+        let queries = ["a.b.second A", "silent.second A", "silent.first A"];
+        assert_eq!(queries.map(answer), [Some(true), Some(false), None]);
     }
 
     #[tokio::test]
@@ -756,7 +779,7 @@ mod tests {
         });
         let fallback = server(|answer| vec![with_address(answer, 1)]);
         let resolver = Resolver { timeout: TIMEOUT, ..resolver(&[only_v6, fallback]) };
-        let found = resolver.addresses("a.b").await.unwrap();
+        let found = resolver.addresses("a.b", |_, _| {}).await.unwrap();
         assert!(found.contains(&IpAddr::from([127, 0, 0, 1])), "{found:?}");
     }
 

@@ -5,8 +5,9 @@
 //! - A lookup outlives its callers, and does not run on their runtime. It delays neither their
 //!   other work nor the exit of the process.
 //! - Each use of a name starts a lookup, because the address may have changed. The last good answer
-//!   is used only if that lookup fails or exceeds the caller's [`Patience`]. The answer "no such
-//!   host" discards it.
+//!   is used only if that lookup fails or exceeds the caller's [`Patience`], and only up to a
+//!   maximum age. The answer "no such host" discards it, even if the lookup goes on with other names
+//!   of the search list.
 //!
 //! This module is shared by retcd's crates, and is not part of the public API.
 
@@ -41,6 +42,16 @@ pub enum Patience {
     Short,
     /// For any other caller: the old address may belong to another cluster by now.
     Long,
+}
+
+impl Patience {
+    /// The age at which the last good answer expires.
+    fn answer_age_max(self) -> Duration {
+        match self {
+            Patience::Short => Duration::from_hours(24),
+            Patience::Long => Duration::from_mins(5),
+        }
+    }
 }
 
 /// Why a lookup has no records.
@@ -133,8 +144,16 @@ struct Entry<T> {
     /// The start of the latest lookup.
     began: Instant,
     in_flight: Option<watch::Receiver<Option<Outcome<T>>>>,
-    last_good: Option<Vec<T>>,
+    last_good: Option<Answer<T>>,
     previous: Previous,
+}
+
+#[derive(Debug)]
+struct Answer<T> {
+    records: Vec<T>,
+    received: Instant,
+    /// The [queries](Lookup::note_query) that have returned records.
+    queries: Vec<String>,
 }
 
 /// How the last finished lookup went.
@@ -176,13 +195,17 @@ impl<T: Clone + 'static> Lookups<T> {
     /// # Errors
     /// The name does not exist, or there is no answer at all.
     pub async fn best(&'static self, name: &str, patience: Patience) -> Outcome<T> {
+        let last_good = || {
+            let entries = self.lock();
+            let answer = entries.get(name)?.last_good.as_ref()?;
+            (answer.received.elapsed() < patience.answer_age_max()).then(|| answer.records.clone())
+        };
         let remaining = |entry: &mut Entry<T>| entry.remaining(patience);
-        let patience = self.lock().get_mut(name).filter(|it| it.last_good.is_some()).map(remaining);
-        let last_good = || self.lock().get(name)?.last_good.clone();
+        let limit = self.lock().get_mut(name).filter(|it| it.last_good.is_some()).map(remaining);
         let mut current = std::pin::pin!(self.current(name));
-        let outcome = match patience {
+        let outcome = match limit {
             None => current.await,
-            Some(patience) => match tokio::time::timeout(patience, &mut current).await {
+            Some(limit) => match tokio::time::timeout(limit, &mut current).await {
                 Ok(outcome) => outcome,
                 Err(_) => match last_good() {
                     Some(records) => Ok(records),
@@ -225,7 +248,8 @@ impl<T: Clone + 'static> Lookups<T> {
             Entry { began: Instant::now(), in_flight, last_good, previous },
         );
         drop(entries);
-        (self.source)(Lookup { table: self, name: name.to_owned(), sender, outcome: None });
+        let (name, queries) = (name.to_owned(), Mutex::default());
+        (self.source)(Lookup { table: self, name, sender, queries, outcome: None });
         receiver
     }
 
@@ -240,6 +264,7 @@ pub struct Lookup<T: Clone + 'static> {
     table: &'static Lookups<T>,
     name: String,
     sender: watch::Sender<Option<Outcome<T>>>,
+    queries: Mutex<Vec<String>>,
     outcome: Option<Outcome<T>>,
 }
 
@@ -247,6 +272,16 @@ impl<T: Clone + 'static> Lookup<T> {
     /// The name to look up.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Records a name server's answer to one query of this lookup. If the last good answer came
+    /// from that query and its records are gone, the answer is discarded at once.
+    pub fn note_query(&self, query: String, has_records: bool) {
+        if has_records {
+            self.queries.lock().unwrap_or_else(PoisonError::into_inner).push(query);
+        } else if let Some(entry) = self.table.lock().get_mut(&self.name) {
+            entry.last_good.take_if(|answer| answer.queries.contains(&query));
+        }
     }
 
     /// Passes the outcome to all callers that wait for it.
@@ -268,7 +303,11 @@ impl<T: Clone + 'static> Drop for Lookup<T> {
                 unclaimed_since: (outcome.is_ok() && self.sender.is_closed()).then(Instant::now),
             };
             match &outcome {
-                Ok(records) => entry.last_good = Some(records.clone()),
+                Ok(records) => {
+                    let queries = self.queries.get_mut().map_or_default(std::mem::take);
+                    let (records, received) = (records.clone(), Instant::now());
+                    entry.last_good = Some(Answer { records, received, queries });
+                }
                 Err(Failure::Missing(_)) => entry.last_good = None,
                 Err(Failure::Unanswered(_)) => {}
             }
@@ -334,6 +373,36 @@ mod tests {
             (silence(), silence()),
         ] {
             assert_eq!(best_with("kept", outcome).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_missing_name_ends_the_answer_although_the_search_fails() {
+        let silence = || Err(Failure::Unanswered(String::new()));
+        for (query, has_records, outcome, expected) in [
+            ("own", true, Ok(vec![1]), Ok(vec![1])),
+            ("other", false, silence(), Ok(vec![1])),
+            ("own", false, silence(), silence()),
+        ] {
+            let answer = async {
+                let lookup = started();
+                lookup.note_query(query.to_owned(), has_records);
+                lookup.finish(outcome);
+            };
+            let (found, ()) = tokio::join!(biased; TABLE.best("searched", Patience::Long), answer);
+            assert_eq!(found, expected, "{query}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_last_good_answer_expires() {
+        let silence = || Err(Failure::Unanswered(String::new()));
+        for patience in [Patience::Long, Patience::Short] {
+            best_with("old", Ok(vec![1])).await.unwrap();
+            TABLE.lock().get_mut("old").unwrap().last_good.as_mut().unwrap().received -=
+                patience.answer_age_max();
+            let fail = async { started().finish(silence()) };
+            assert_eq!(tokio::join!(biased; TABLE.best("old", patience), fail).0, silence());
         }
     }
 

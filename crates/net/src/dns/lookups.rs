@@ -53,7 +53,7 @@ async fn look_up(lookup: Lookup<SocketAddr>) {
         return resolver::ask_libc(lookup);
     }
     let sources = Sources::read();
-    match addresses_of(name, &sources.order).await {
+    match addresses_of(&lookup, &sources.order).await {
         Ok(mut found) => {
             if found.len() > 1 {
                 found.sort_by_cached_key(|ip| (!has_route(*ip), Reverse(precedence(*ip))));
@@ -67,7 +67,8 @@ async fn look_up(lookup: Lookup<SocketAddr>) {
     }
 }
 
-async fn addresses_of(name: &str, sources: &[Source]) -> Outcome<IpAddr> {
+async fn addresses_of(lookup: &Lookup<SocketAddr>, sources: &[Source]) -> Outcome<IpAddr> {
+    let name = lookup.name();
     let is_local = name.trim_end_matches('.').eq_ignore_ascii_case("localhost");
     let mut failure = Failure::Missing(format!("lookup {name}: no such host"));
     for source in sources {
@@ -75,10 +76,13 @@ async fn addresses_of(name: &str, sources: &[Source]) -> Outcome<IpAddr> {
             Source::Files => HostsFile::read().addresses(name),
             Source::Dns if is_local => continue,
             Source::Dns => {
-                Resolver::of_resolv_conf().addresses(name).await.unwrap_or_else(|error| {
-                    failure = error.into();
-                    Vec::new()
-                })
+                let on_answer = |query, has_records| lookup.note_query(query, has_records);
+                Resolver::of_resolv_conf().addresses(name, on_answer).await.unwrap_or_else(
+                    |error| {
+                        failure = error.into();
+                        Vec::new()
+                    },
+                )
             }
         };
         if !found.is_empty() {
