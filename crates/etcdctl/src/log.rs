@@ -43,6 +43,10 @@ pub(crate) fn info(message: &str, fields: &[(&str, &str)]) {
     line("info", message, fields);
 }
 
+pub(crate) fn warn(message: &str, fields: &[(&str, &str)]) {
+    line("warn", message, fields);
+}
+
 fn line(level: &str, message: &str, fields: &[(&str, &str)]) {
     eprintln!("{}", text(level, message, fields));
 }

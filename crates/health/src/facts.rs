@@ -303,7 +303,7 @@ impl MemberFacts {
         self.seen.settings.as_ref().ok()?.get(flag)
     }
 
-    pub(crate) fn has_leader(&self) -> Option<bool> {
+    pub fn has_leader(&self) -> Option<bool> {
         self.status().map(|status| status.leader != 0).or(self.seen.has_leader)
     }
 

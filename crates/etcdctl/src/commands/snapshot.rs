@@ -1,5 +1,6 @@
 //! `snapshot`: saves the database of a member to a file.
 
+mod confirmation;
 pub(super) mod moved;
 
 use std::fs::{File, OpenOptions};
@@ -40,8 +41,12 @@ const SAVE: Command = Command {
     long: "Stores an etcd node backend snapshot to a given file.\n\n\
            --endpoints must name exactly one member. The file ends with a checksum; `etcdutl snapshot status` verifies \
            it, and `etcdutl snapshot restore` creates a data directory from it.\n\n\
+           The command confirms that the member has all acknowledged writes. If that is impossible while another member has a \
+           leader, it fails. If no quorum is found, it saves the member's data with a warning. An explicit --consistency=l \
+           fails then too; --consistency=s skips the check.\n\n\
            The file may be a pipe or /dev/stdout, for a program that compresses or encrypts it. Check the exit codes of \
            both: a pipe that breaks early leaves a partial snapshot.",
+    flags: &[super::CONSISTENCY],
     takes_files: true,
     ..Command::new("save", "", Action::Run(save))
 };
@@ -52,6 +57,7 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::bad_args("snapshot save expects one argument <filename>"));
     };
     let path = Path::new(std::ffi::OsStr::from_bytes(file));
+    let is_serializable = super::is_serializable(invocation.flags.text("consistency"))?;
     let session = Session::open(invocation)?;
     let [endpoint] = session.endpoints() else {
         let given = session.endpoints().join(" ");
@@ -61,8 +67,15 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
     };
     let start = Instant::now();
     let output = Output::open(path)?;
-    let received =
-        session.block_on(output.receive(&session.client_without_default_timeout(), endpoint))?;
+    let client = session.client_without_default_timeout();
+    let is_unconfirmed = !is_serializable
+        && !session.block_on(confirmation::is_current(session.connector(), &client))?;
+    if is_unconfirmed && invocation.flags.is_changed("consistency") {
+        return Err(interrupted(format!(
+            "no quorum confirms that {endpoint} is current; --consistency=s saves its data anyway"
+        )));
+    }
+    let received = session.block_on(output.receive(&client, endpoint))?;
     let took = duration::format(start.elapsed());
     let bytes = i64::try_from(received.bytes).unwrap_or(i64::MAX);
     log::info(
@@ -76,6 +89,10 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
     );
     output.finish(path)?;
     log::info("saved", &[("path", &path.display().to_string())]);
+    if is_unconfirmed {
+        let warning = "no quorum has confirmed this snapshot, so it may lack acknowledged writes";
+        log::warn(warning, &[("endpoint", endpoint)]);
+    }
     let mut report = [b"Snapshot saved at ", file.as_slice(), b"\n"].concat();
     if !received.version.is_empty() {
         report.extend_from_slice(format!("Server version {}\n", received.version).as_bytes());
@@ -90,6 +107,11 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
 
 fn interrupted(message: impl Into<String>) -> Failure {
     Failure::new(Exit::Interrupted, message)
+}
+
+fn refused(error: &retcd_client::Error) -> Failure {
+    last_attempt(error).into_iter().for_each(log::retry);
+    caused_by(interrupted(error.message()), error)
 }
 
 /// Where the snapshot goes.
@@ -135,10 +157,6 @@ impl Output {
 
     /// Writes all of the snapshot.
     async fn receive(&self, client: &Client, endpoint: &str) -> Result<Received, Failure> {
-        let refused = |error: &retcd_client::Error| {
-            last_attempt(error).into_iter().for_each(log::retry);
-            caused_by(interrupted(error.message()), error)
-        };
         let broken = |error: String| interrupted(format!("could not write snapshot: {error}"));
         let ticker = Ticker::elapsed("snapshot");
         let mut snapshot = client.snapshot().await.map_err(|error| refused(&error))?;

@@ -47,7 +47,11 @@ pub(super) fn steps(facts: &Facts) -> Vec<Step> {
 }
 
 pub(super) fn save(facts: &Facts, member: &MemberFacts) -> Step {
-    let command = facts.save(member.endpoint(), &format!("{}-{:x}", member.name, member.id()));
+    let mut command = facts.save(member.endpoint(), &format!("{}-{:x}", member.name, member.id()));
+    // The data of a lost member is kept as it is, however stale.
+    if facts.is_lost(member) {
+        command += " --consistency=s";
+    }
     Step::new(Action::Save, format!("Save the data of {}.", member.name), [command])
 }
 

@@ -20,6 +20,7 @@ mod majority;
 mod new_member;
 mod printed;
 mod restored_values;
+mod snapshots;
 mod status;
 mod tls;
 mod top;
