@@ -9,8 +9,10 @@ use crate::verdict::{Level, Verdict};
 /// The advice without a quorum if another cluster answers too. `etcdutl recover` would create a
 /// second live cluster.
 pub(crate) const REPLACED_CLUSTER_ADVICE: &str = "If the other cluster was recovered or restored \
-    from this one, do not start or recover the old members: stop them, and let them join it with \
-    empty data directories.";
+    from this one, do not start or recover the old members: stop them, and move their data \
+    directories aside. Before they start again, replace their --initial-cluster flags with --join, \
+    naming the other cluster's peer URLs, and --cluster-id=any; for etcd, use the settings that \
+    `member add` prints there. With the old flags, an empty member may bootstrap a second cluster.";
 
 /// Why requests get no answer, in one line.
 pub fn cause(facts: &Facts) -> Option<String> {

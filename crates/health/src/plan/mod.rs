@@ -152,7 +152,8 @@ fn choose_cluster(facts: &Facts) -> Step {
         "There is no plan while another cluster or a removed member answers at {}. If it is \
          unrelated, leave it alone: correct --endpoints, or remove the member whose address it has \
          got, if that member is gone. Otherwise both sides may have taken writes: find out which is \
-         current. Stop the other's processes and move their data directories aside before you \
+         current. Stop the other's processes, set --cluster-id=any or \
+         --initial-cluster-state=existing for them, and move their data directories aside before you \
          start a member or repair a network. {REPLACED_CLUSTER_ADVICE}",
         others.join(", ")
     );

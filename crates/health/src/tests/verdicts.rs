@@ -69,6 +69,17 @@ fn recovery_is_not_advised_if_another_cluster_has_a_members_url() {
 }
 
 #[test]
+fn old_members_get_other_flags_before_they_start_empty() {
+    let world = World::new("rrr").with(2, Down).with(3, Foreign);
+    let report = world.report();
+    let notes = notes::missing(&world.facts(&[]), &report.verdict).concat();
+    let plan: String = report.plan.iter().map(|step| &*step.text).collect();
+    for advice in [notes, plan] {
+        assert!(advice.contains("--join") && advice.contains("--cluster-id=any"), "{advice}");
+    }
+}
+
+#[test]
 fn a_cluster_that_starts_for_the_first_time_has_not_stopped() {
     let mut facts = World::new("rrr").with(2, Down).with(3, Down).facts(&[]);
     assert!(notes::has_stopped(&facts));

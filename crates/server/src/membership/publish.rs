@@ -95,7 +95,7 @@ fn warn_of_other_kind(status: &Status, config: &Config) {
         _ => return,
     };
     tracing::warn!(
-        "{mismatch}; to change that, run `etcdctl member remove` and start it with an empty data directory"
+        "{mismatch}; to change that, run `etcdctl member remove`, set --join and --cluster-id=any, and only then empty its data directory"
     );
 }
 
