@@ -70,6 +70,16 @@ pub trait Inbox: Send + Sync + 'static {
     /// [`foreign_peers`](crate::Network::foreign_peers).
     fn history_refused(&self);
 
+    /// A member with this cluster's ID has requested a stream, but is not listed or has another
+    /// history. etcd members and older releases send no `history`.
+    fn stranger_called(&self, _id: u64, _urls: &[String], _history: Option<&HistoryRecord>) {}
+
+    /// Whether this member has applied all that it knows to be committed, and lists member `id` as
+    /// never started.
+    fn lists_as_unstarted(&self, _id: u64) -> bool {
+        false
+    }
+
     /// The cluster at the peer URL `by` has replaced this member's cluster.
     fn local_fenced(&self, by: &str);
 }
@@ -259,6 +269,9 @@ pub trait Leadership: Send + Sync {
 
     /// Whether this member still leads in the term of the snapshot message.
     fn is_held(&self) -> bool;
+
+    /// Whether Raft has the receiver's acknowledgement of the snapshot's index.
+    fn is_acknowledged(&self) -> bool;
 }
 
 /// A file that is being saved.

@@ -59,6 +59,11 @@ impl Exchange {
             is_supported: AtomicBool::new(true),
         }
     }
+
+    /// Whether the peer's last stream request had a credential, which only retcd sends.
+    pub(crate) fn has_received(&self) -> bool {
+        self.received.lock().is_some()
+    }
 }
 
 /// Stores the credential in a peer's stream request. etcd and older releases send none.

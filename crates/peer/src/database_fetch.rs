@@ -87,6 +87,17 @@ pub(crate) async fn answer(
     }
 }
 
+/// Starts the fetch for a new offer in a stream from `leader`. Raft's acknowledgement of the
+/// snapshot is the only response.
+pub(crate) fn accept_streamed(shared: &Arc<Shared>, leader: u64, message: Message) {
+    if let Ok(offer) = <own::Offer as prost::Message>::decode(message.context)
+        && (offer.message.r#type(), offer.message.from) == (MessageType::MsgSnap, leader)
+        && shared.check_received(&offer.message).is_ok()
+    {
+        start_or_subscribe(shared, offer);
+    }
+}
+
 fn start_or_subscribe(
     shared: &Arc<Shared>,
     offer: own::Offer,

@@ -1,9 +1,13 @@
 //! Database offer: the leader asks a member to [fetch](super::database_fetch) a database, and polls until the fetch ends.
+//!
+//! A member that the leader cannot dial gets the offer in the stream that it reads from the leader.
+//! A pod's name may resolve only once the pod is ready, which it cannot be without the database.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::StatusCode;
+use prost::Message as _;
 use retcd_api::raftpb::Message;
 use retcd_routes::PeerRoute;
 
@@ -14,6 +18,7 @@ use super::pipeline::{self, Error};
 use super::shared::{Peer, Shared};
 use super::snapshot_stream::Transfer;
 use super::wire::own::{self, Stage};
+use super::wire::stream_kind::StreamKind;
 
 /// How long after its last response an unreachable receiver is retried. It resumes its download, even after a restart.
 /// In-flight requests are not aborted.
@@ -35,14 +40,18 @@ pub(crate) async fn offer(
         Some(own::Source { id, urls: follower.urls.to_strings() })
     };
     let mut sources: Vec<_> = lead.followers().into_iter().filter_map(follower).collect();
-    sources.push(own::Source { id: message.from, urls: shared.settings.peer_urls.clone() });
+    let members = shared.callbacks().requests.members();
+    let listed = |id| members.iter().find(|member| member.id == id);
+    let urls = listed(message.from).map_or(&shared.settings.peer_urls, |own| &own.peer_urls);
+    sources.push(own::Source { id: message.from, urls: urls.clone() });
+    let is_new = listed(peer.id).is_some_and(|member| !member.is_published());
     // An older release sends no credential of its own, but returns the message in its `Open`.
     let context = Bytes::copy_from_slice(peer.credentials.issued.as_bytes());
     let offer =
         own::Offer { id: lead.id(), message: Message { context, ..message.clone() }, sources };
     let limit = ANSWER_WAIT + shared.settings.request_timeout();
     let caller = Caller::default();
-    let mut answered: Option<Instant> = None;
+    let (mut answered, mut streamed): (Option<Instant>, Option<Instant>) = (None, None);
     loop {
         let url = peer.urls.pick();
         let answer =
@@ -50,7 +59,13 @@ pub(crate) async fn offer(
                 Ok(answer) => answer,
                 Err(error) => {
                     peer.urls.avoid(&url);
-                    if answered.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.is_held() {
+                    if streamed.is_some() && lead.is_acknowledged() {
+                        return Ok(None);
+                    }
+                    let is_streamed = answered.is_none() && write_to_stream(peer, &offer, is_new);
+                    streamed = is_streamed.then(|| streamed.unwrap_or_else(Instant::now));
+                    let contact = answered.or(streamed);
+                    if contact.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.is_held() {
                         return Err(error.into());
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -75,4 +90,19 @@ pub(crate) async fn offer(
             Stage::Unavailable => return Ok(Some(Encoding::Bbolt)),
         }
     }
+}
+
+/// Sends the offer as the context of a snapshot message. Returns false if the peer reads no stream,
+/// or could take the message for a snapshot, as etcd would.
+///
+/// Anyone can open a stream in a member's name, so the credential is included only for a member
+/// that has never started. etcd sends its log to the same stream.
+fn write_to_stream(peer: &Peer, offer: &own::Offer, is_new: bool) -> bool {
+    let mut offer = offer.clone();
+    if !is_new {
+        offer.message.context.clear();
+    }
+    let message = Message { context: offer.encode_to_vec().into(), ..offer.message };
+    peer.credentials.has_received()
+        && peer.outbox.stream(StreamKind::Message).send(&mut [message]).is_some()
 }

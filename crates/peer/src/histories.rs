@@ -4,7 +4,8 @@
 //! etcd members and older releases send none, and are accepted.
 //!
 //! Only responses from the configured peer URLs count against this member. Any host can send a
-//! request with a member's IDs, such as a clone in a staging environment.
+//! request with a member's IDs, such as a clone in a staging environment. The exception is a member
+//! that has just bootstrapped: it may know no peer to ask, so it is told of such requests.
 
 use std::time::Duration;
 
@@ -41,6 +42,18 @@ pub(crate) fn is_foreign(shared: &Shared, headers: &HeaderMap) -> bool {
         Some(Conflict::Log { .. }) => {
             !headers::sender(headers).is_some_and(|(id, _)| inbox.is_removed(id))
         }
+    }
+}
+
+/// Tells the member of a stream request that has its cluster's ID, but is not from its cluster.
+pub(crate) fn report_stranger(shared: &Shared, headers: &HeaderMap) {
+    if headers::check(headers, shared.identity.cluster).is_ok()
+        && let Some((id, urls)) = headers::sender(headers)
+        && id != shared.identity.member
+        && !shared.inbox().is_removed(id)
+        && (shared.member(id).is_none() || is_foreign(shared, headers))
+    {
+        shared.inbox().stranger_called(id, &urls, of_sender(headers).as_ref());
     }
 }
 

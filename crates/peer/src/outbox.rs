@@ -329,7 +329,7 @@ impl StreamQueue {
     }
 
     /// Sends messages. Returns how many overflowed the queue, or `None` without a reader.
-    fn send(&self, messages: &mut [Message]) -> Option<u64> {
+    pub(crate) fn send(&self, messages: &mut [Message]) -> Option<u64> {
         self.state.lock().open.as_mut().map(|open| open.send(messages))
     }
 

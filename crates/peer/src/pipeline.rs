@@ -13,9 +13,9 @@ use retcd_net::url::Url;
 use tokio::time::timeout;
 
 use super::connection_pool::Purpose;
-use super::histories;
 use super::shared::{Peer, Shared};
 use super::wire::headers::{Mismatch, REMOVED_MEMBER, Removed};
+use super::{histories, screening};
 
 /// The number of concurrent POSTs per peer.
 pub(crate) const WORKERS: usize = 4;
@@ -77,7 +77,9 @@ async fn post(shared: &Shared, peer: &Peer, body: Bytes, is_own: bool) -> Result
                 None => dial(shared, &url, settings.write_timeout).await?,
             };
             let body = connection::full_body(body.clone());
-            match connection.call(post_request(shared, "/raft", PROTOBUF, body)).await {
+            let mut request = post_request(shared, "/raft", PROTOBUF, body);
+            screening::add_header(shared, peer.id, request.headers_mut());
+            match connection.call(request).await {
                 // The peer had closed an idle connection, so a new one may work. A request that may
                 // have arrived is never sent again: a proposal must not be made twice.
                 Err(error) if is_kept && error.is_unsent() => {}

@@ -4,6 +4,9 @@
 //! start from the loss of its disk. So it drops each peer's messages until that peer's member list
 //! shows it as unstarted. The screening ends when the member has a leader, before it publishes
 //! itself.
+//!
+//! A peer that this member cannot dial has to send its messages by POST, and tells in a header what
+//! its list would show.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use parking_lot::Mutex;
 use retcd_telemetry::reminder::Reminder;
 use tokio::time::sleep;
@@ -20,6 +23,9 @@ use super::client::Client;
 use super::shared::{Peer, Shared};
 use super::wire::headers;
 use super::{Ids, MemberClient};
+
+/// The ID of the addressee, if the sender lists it as unstarted.
+const UNSTARTED: HeaderName = HeaderName::from_static("x-retcd-unstarted");
 
 /// How often local state is checked for a leader and for new peers.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -44,13 +50,24 @@ impl Screening {
     }
 }
 
-/// Records the URLs of a request's sender, if that is a known peer.
+/// Marks a request to a member that this one lists as unstarted.
+pub(crate) fn add_header(shared: &Shared, addressee: u64, request: &mut HeaderMap) {
+    if shared.inbox().lists_as_unstarted(addressee) {
+        request.insert(UNSTARTED, headers::id_value(addressee));
+    }
+}
+
+/// Records the URLs of a request's sender if that is a known peer, and admits the peer if it lists
+/// this member as unstarted.
 pub(crate) fn note_request(shared: &Shared, request: &HeaderMap) {
     if shared.screening.is_on.load(Ordering::Acquire)
         && let Some((id, urls)) = headers::sender(request)
         && shared.member(id).is_some()
     {
         shared.screening.advertised.lock().insert(id, urls);
+        if request.get(UNSTARTED) == Some(&headers::id_value(shared.identity.member)) {
+            shared.screening.admitted.lock().insert(id);
+        }
     }
 }
 

@@ -248,6 +248,7 @@ fn check_addressee(shared: &Shared, request: &HeaderMap) -> Option<Response<Byte
 
 /// Returns the stream to serve, or a refusal with the headers that etcd expects.
 fn checked_stream(shared: &Arc<Shared>, head: &Parts, remote: &str) -> Answer {
+    histories::report_stranger(shared, &head.headers);
     let answer = match check(shared, &head.method, &Method::GET, &head.headers) {
         Some(_) if histories::is_fenced(shared, &head.headers) => {
             tracing::warn!(remote_address = remote, "fenced a member of the replaced cluster");

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use http::StatusCode;
+use retcd_api::raftpb::MessageType;
 use retcd_net::http_connection as connection;
 use retcd_net::url::Url;
 use retcd_state_machine::history::HistoryRecord;
@@ -23,7 +24,7 @@ use super::wire::append;
 use super::wire::frame::{self, Item, MESSAGE_BYTES_MAX};
 use super::wire::headers::{self, Mismatch, RAFT_TO, REMOVED_MEMBER, Removed};
 use super::wire::stream_kind::StreamKind;
-use super::{credentials, histories};
+use super::{credentials, database_fetch, histories};
 
 /// Pause after an attempt to dial has failed, however long that took.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
@@ -108,7 +109,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
 }
 
 struct Reader<'a> {
-    shared: &'a Shared,
+    shared: &'a Arc<Shared>,
     peer: &'a Peer,
     kind: StreamKind,
 }
@@ -256,6 +257,9 @@ impl Reader<'_> {
         let result = loop {
             match decode(buffer) {
                 Ok(Some(Item::LinkHeartbeat)) => {}
+                Ok(Some(Item::Message(message))) if message.r#type() == MessageType::MsgSnap => {
+                    database_fetch::accept_streamed(self.shared, self.peer.id, message);
+                }
                 Ok(Some(Item::Message(message))) => {
                     has_stepped |= self.shared.step(message).is_ok();
                 }

@@ -122,7 +122,7 @@ pub fn check(sources: &Sources<'_>, target: Target) -> io::Result<Report> {
     drop(scratch);
     if let Some(migration) = migration {
         if let Some(dialer) = dialer.filter(|_| !config.force_new_cluster) {
-            let probe = bootstrap::refuse_old_members(&migration.old_peers, &config, &dialer);
+            let probe = bootstrap::refuse_old_members(&migration.old_peers, None, &dialer);
             report.require(Topic::OldMember, runtime.block_on(probe));
         }
         let memory_bytes = target.memory_bytes.unwrap_or_else(host::memory_bytes);

@@ -1,11 +1,21 @@
-//! A startup warning for advertised URLs on which the member does not listen.
+//! The URLs that a member advertises, and a startup warning for those on which it does not listen.
 //!
-//! This is not an error: a proxy or a container runtime may forward the advertised port.
+//! That is not an error: a proxy or a container runtime may forward the advertised port.
 
 use std::net::IpAddr;
 
 use retcd_config::Config;
 use retcd_net::Url;
+
+/// The default of `--initial-advertise-peer-urls`.
+pub const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
+/// This member's peer URLs. Only a first start needs the flag, so its default yields to the `listed`
+/// URLs. A given flag does not: the member may have moved while it was down.
+pub fn own_peer_urls(config: &Config, listed: Option<Vec<String>>) -> Vec<String> {
+    let given = config.initial_advertise_peer_urls.to_strings();
+    listed.filter(|_| given == [DEFAULT_PEER_URL]).unwrap_or(given)
+}
 
 /// `known_peer_urls` are this member's URLs in the cluster membership. After the first start they override the flag.
 pub fn check(config: &Config, client_urls: &[String], known_peer_urls: Option<Vec<String>>) {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use retcd_config::Config;
 use retcd_net::{Dialer, Url, http_connection};
 use retcd_peer::Minor;
 use retcd_peer::client::{Client, Error};
@@ -38,15 +37,14 @@ enum Answer {
     },
 }
 
-/// Asks all other members for their versions, once. `limit` is the timeout of a request.
+/// Asks all members but `own` for their versions, once. `limit` is the timeout of a request.
 pub(crate) async fn survey(
     members: &[Member],
-    config: &Config,
+    own: Option<u64>,
     dialer: &Dialer,
     limit: Duration,
 ) -> Survey {
-    let own = config.initial_advertise_peer_urls.to_strings();
-    let others = members.iter().filter(|it| !it.peer_urls.iter().any(|url| own.contains(url)));
+    let others = members.iter().filter(|member| Some(member.id) != own);
     let answers = join_all(others.map(async |member| {
         let urls = member.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
         let answers = join_all(urls.map(async |url| ask(&url, dialer, limit).await)).await;

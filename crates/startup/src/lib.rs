@@ -17,6 +17,7 @@
 pub mod announced_urls;
 pub mod auth_file;
 pub mod bootstrap;
+pub mod bootstrap_time;
 pub mod client_tls;
 mod context;
 mod discovery;

@@ -177,7 +177,8 @@ impl DatabaseFiles for MemberFiles {
     fn lead(&self, message: &Message) -> Box<dyn Leadership> {
         let node = self.node.clone();
         let (term, reader) = (message.term, self.reader.clone());
-        Box::new(Leader { id: node.channels.new_request_id(), term, node, reader })
+        let (receiver, index) = (message.to, snapshot_index(message));
+        Box::new(Leader { id: node.channels.new_request_id(), term, receiver, index, node, reader })
     }
 
     fn open(&self, open: Open) -> BoxFuture<io::Result<Opened>> {
@@ -217,6 +218,8 @@ impl DatabaseFiles for MemberFiles {
 struct Leader {
     id: u64,
     term: u64,
+    receiver: u64,
+    index: u64,
     node: Node,
     reader: Reader,
 }
@@ -241,5 +244,10 @@ impl Leadership for Leader {
 
     fn is_held(&self) -> bool {
         self.node.status.leading_term() == Some(self.term)
+    }
+
+    fn is_acknowledged(&self) -> bool {
+        let peers = self.node.replica.status().progress;
+        peers.iter().any(|peer| peer.id == self.receiver && peer.matched >= self.index)
     }
 }

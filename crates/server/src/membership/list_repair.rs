@@ -15,6 +15,7 @@ use std::time::Duration;
 use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_config::Config;
 use retcd_peer::client::Client;
+use retcd_startup::announced_urls::DEFAULT_PEER_URL;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 
@@ -23,7 +24,6 @@ use crate::node::{LocalMember, Membership, Node, Proposer, Reads};
 /// The pause doubles after each round.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// Compares the member list with that of each other member that was known at the start, until each has agreed once.
 pub(crate) async fn run(node: &Node, reader: &Reader) {

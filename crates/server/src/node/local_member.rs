@@ -1,7 +1,7 @@
 //! [`LocalMember`]: this member's ids, settings, clock and metrics.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use retcd_audit_log::AccessLog;
 use retcd_http_server::memory_budget::MemoryBudget;
@@ -17,6 +17,8 @@ pub(crate) struct NodeSettings {
     pub(crate) profile: Arc<MemberProfile>,
     pub(crate) directories: Directories,
     pub(crate) is_shadow: bool,
+    /// When this member bootstrapped its cluster; `None` if it has joined or was restored.
+    pub(crate) bootstrapped: Option<SystemTime>,
     pub(crate) access_log: Option<Arc<AccessLog>>,
     pub(crate) quota_bytes: Option<u64>,
     pub(crate) request_bytes_max: usize,

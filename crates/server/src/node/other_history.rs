@@ -1,15 +1,21 @@
 //! Stops a member whose history is not its cluster's. Its files stay as they are, since only an
 //! operator can tell which history to keep.
 
-use retcd_startup::fence::{self, Fenced};
+use std::time::Duration;
+
+use retcd_startup::fence::{self, Cause, Fenced};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::history::{Conflict, HistoryRecord};
 
 use super::handle::Node;
 
-const ADVICE: &str = "Its files were kept. If the other members have the right data, move this \
-                      member's data directory aside and replace the member; otherwise restore all \
-                      members from the same source";
+const ADVICE: &str = "Its files were kept. If the other members have the right data, replace this \
+                      member, with --initial-cluster-state=existing or --join set before its data \
+                      directory is moved aside; otherwise restore all members from the same source";
+
+/// How long after its bootstrap a member with writes yields to callers of another history. Later, a
+/// forgotten member of an abandoned cluster must not stop it.
+const RECENT_BOOTSTRAP: Duration = Duration::from_hours(1);
 
 impl Node {
     /// The other members that refuse this one for its history, with their records.
@@ -41,13 +47,37 @@ impl Node {
         ));
     }
 
-    pub(super) fn stop_as_fenced(&self, by: &str) {
-        let path = fence::path(&self.local.profile().layout);
+    /// Whether a caller with this cluster's ID shows that the cluster existed before this member's
+    /// recent bootstrap. The same flags give the same IDs, so a first member that has lost its disk
+    /// cannot tell otherwise.
+    pub(super) fn has_bootstrapped_beside(&self, id: u64, caller: Option<&HistoryRecord>) -> bool {
+        let Some(bootstrapped) = self.local.settings.bootstrapped else { return false };
+        let own = self.reader.history_record();
+        let is_recent = self.reader.revision() == 1
+            || bootstrapped.elapsed().unwrap_or_default() < RECENT_BOOTSTRAP;
+        let is_copy = caller.is_some_and(|it| it.is_restored_from(&own) || it.shares_mark(&own));
+        if !is_recent || is_copy || own.fork().is_some() {
+            return false;
+        }
+        // In this order, the list is at least as new as the index.
+        let (applied, members) = (self.reader.applied_index(), self.reader.members());
+        let is_listed = members.iter().any(|member| member.id == id);
+        match caller.filter(|caller| caller.conflict(&own) == Some(Conflict::Origin)) {
+            // A listed member that was restored alone has no quorum, and so a shorter log.
+            Some(caller) => !is_listed || caller.applied() > applied,
+            // Nobody can join the only member without an entry in that member's log.
+            None => !is_listed && members.len() == 1 && applied == self.replica.raft().last_index(),
+        }
+    }
+
+    pub(super) fn stop_as_fenced(&self, cause: Cause, by: &str) {
+        let path = cause.path(&self.local.profile().layout);
+        tracing::error!(by, "another cluster has fenced this member");
         // This blocks the background runtime, which also ends the member's part in Raft.
         if let Err(error) = fence::write(&self.local.directories().through_handle(&path), by) {
             tracing::error!(%error, "cannot record the fence; keep this member stopped");
         }
-        self.failures.stop(Fenced(path).to_string());
+        self.failures.stop(Fenced(cause, path).to_string());
     }
 
     fn describe(&self, foreign: &[(Member, HistoryRecord)]) -> String {

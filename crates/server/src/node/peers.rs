@@ -6,6 +6,7 @@
 
 use retcd_api::raftpb::Message;
 use retcd_peer::Inbox;
+use retcd_startup::fence::Cause;
 use retcd_startup::peer_release;
 use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::history::HistoryRecord;
@@ -85,7 +86,22 @@ impl Inbox for NodeInbox {
         self.node.stop_if_outnumbered();
     }
 
+    fn stranger_called(&self, id: u64, urls: &[String], history: Option<&HistoryRecord>) {
+        if self.node.has_bootstrapped_beside(id, history) {
+            let caller = format!("{} (member {id:x})", urls.join(","));
+            self.node.stop_as_fenced(Cause::SecondBootstrap, &caller);
+        }
+    }
+
+    fn lists_as_unstarted(&self, id: u64) -> bool {
+        let reader = &self.node.reader;
+        // In this order, the list is at least as new as the index.
+        let applied = reader.applied_index();
+        reader.member(id).is_some_and(|member| !member.is_published())
+            && applied >= self.node.replica.raft().commit_index()
+    }
+
     fn local_fenced(&self, by: &str) {
-        self.node.stop_as_fenced(by);
+        self.node.stop_as_fenced(Cause::Recovery, by);
     }
 }

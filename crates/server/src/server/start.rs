@@ -104,8 +104,8 @@ impl Member {
             raft.forbid_campaigns();
         }
         let reader = machine.reader();
-        let own = reader.members().into_iter().find(|member| member.id == ids.member);
-        announced_urls::check(&config, &profile.client_urls, own.map(|member| member.peer_urls));
+        let listed_urls = reader.member(ids.member).map(|member| member.peer_urls);
+        announced_urls::check(&config, &profile.client_urls, listed_urls.clone());
         let client_threads = u16::try_from(config.client_threads()).unwrap_or(u16::MAX - 1);
         let mailboxes = (0..=client_threads).map(|_| Mailbox::default()).collect();
         let account = MemoryAccount::new(config.memory(), !host.is_embedded);
@@ -124,6 +124,7 @@ impl Member {
             profile: profile.clone(),
             directories: directories.clone(),
             is_shadow,
+            bootstrapped: retcd_startup::bootstrap_time::load(data_dir.layout()),
             quota_bytes: config.quota_backend_bytes,
             request_bytes_max: config.max_request_bytes,
             request_timeout: config.request_timeout(),
@@ -139,7 +140,7 @@ impl Member {
             peer::Settings {
                 member_id: ids.member,
                 cluster_id: ids.cluster,
-                peer_urls: config.initial_advertise_peer_urls.to_strings(),
+                peer_urls: announced_urls::own_peer_urls(&config, listed_urls),
                 dialer: listeners.dialer.clone(),
                 dial_timeout: config.peer_timeout(),
                 read_timeout: config.raft_read_timeout,

@@ -11,16 +11,17 @@ use retcd_telemetry::reminder::Reminder;
 use super::error::Error;
 use crate::context::StartContext;
 use crate::etcd_members::{Survey, VERSION_TIMEOUT, survey};
-use crate::replacement::waiting_host;
+use crate::member_profile::own_id;
+use crate::replacement::waiting_host_at;
 use crate::waiting_ports::WaitingPorts;
 
 /// Fails if one of these members answers as etcd 3.4 or older.
 pub async fn refuse_old_members(
     members: &[Member],
-    config: &Config,
+    own: Option<u64>,
     dialer: &Dialer,
 ) -> Result<(), Error> {
-    match survey(members, config, dialer, VERSION_TIMEOUT).await {
+    match survey(members, own, dialer, VERSION_TIMEOUT).await {
         Survey::Old { url, version } => Err(Error::OldMember { url, version }),
         Survey::Inconclusive | Survey::NoneFound => Ok(()),
     }
@@ -36,10 +37,15 @@ pub(super) async fn rule_out_old_members(
     const PAUSE: Duration = Duration::from_millis(200);
     const WAITING: &str = "this member waits until a quorum confirms a version newer than etcd \
                            3.4; start the other members, or use --force-new-cluster if they are lost";
+    if members.is_empty() {
+        return Ok(());
+    }
+    // A restart does not need --initial-advertise-peer-urls, so only the files identify this member.
+    let own = own_id(&context.profile.layout);
     let ports = WaitingPorts::new(config, context.client_listeners);
     let (mut answers, mut warning, mut limit) = (None, Reminder::default(), VERSION_TIMEOUT);
     loop {
-        match survey(members, config, context.dialer, limit).await {
+        match survey(members, own, context.dialer, limit).await {
             Survey::Old { url, version } => return Err(Error::OldMember { url, version }),
             Survey::NoneFound => return Ok(()),
             Survey::Inconclusive => limit = config.peer_timeout().max(limit),
@@ -47,7 +53,11 @@ pub(super) async fn rule_out_old_members(
         // Members that migrate together would otherwise wait for each other.
         if answers.is_none() {
             let sign = Some("it has the data of an etcd member".to_owned());
-            let host = waiting_host(config, context.profile.kind, sign);
+            // The flag has the new URLs of a member that has moved while it was down.
+            let mut urls = config.initial_advertise_peer_urls.to_strings();
+            let listed = members.iter().filter(|member| Some(member.id) == own);
+            urls.extend(listed.flat_map(|member| member.peer_urls.clone()));
+            let host = waiting_host_at(urls, context.profile.kind, sign);
             answers = Some(context.serve_as(Some(&host), config).map_err(Error::Listen)?);
         }
         ports.set_reason(WAITING, RpcError::NoLeader);

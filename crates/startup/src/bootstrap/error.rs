@@ -15,6 +15,8 @@ pub enum Error {
     #[error(transparent)]
     Wal(#[from] wal::Error),
     #[error(transparent)]
+    DataDir(#[from] retcd_storage::data_dir::Error),
+    #[error(transparent)]
     Failure(#[from] Failure),
     #[error(transparent)]
     Log(#[from] start::Error),
@@ -29,8 +31,9 @@ pub enum Error {
     #[error("the log in {} is missing, but the database {} exists", dir.display(), database.display())]
     LogMissing { dir: PathBuf, database: PathBuf },
     #[error(
-        "the log and the database are missing, but {} has files of an earlier member: replace the member or restore its files, or empty \
-         the data directory to bootstrap a new cluster",
+        "the log and the database are missing, but {} has files of an earlier member: restore its files, or replace the \
+         member, with --initial-cluster-state=existing or --join. Only if its cluster is gone, empty the data directory to bootstrap \
+         a new one",
         .0.display()
     )]
     Leftovers(PathBuf),
@@ -67,7 +70,8 @@ pub enum Error {
     DatabaseAhead { commit: u64, last: u64 },
     #[error(
         "member {0:x} has already been bootstrapped, but its log is missing here: restore its data directory; or remove \
-         the member, add it again and start it with an empty data directory; or start it empty with --join"
+         the member, add it again and start it with an empty data directory and the settings that `member add` prints; or start \
+         it empty with --join"
     )]
     AlreadyBootstrapped(u64),
     #[error(

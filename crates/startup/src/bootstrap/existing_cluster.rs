@@ -41,7 +41,7 @@ pub(super) fn join(
 ) -> Result<Start, Error> {
     let Joined { ids, members } = joined;
     check_pin(config, ids.cluster)?;
-    context.block_on(refuse_old_members(&members, config, context.dialer))?;
+    context.block_on(refuse_old_members(&members, Some(ids.member), context.dialer))?;
     Ok(Start::empty(ids, create_log(dir, ids, context)?, members))
 }
 

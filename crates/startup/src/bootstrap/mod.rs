@@ -33,7 +33,8 @@ use retcd_replica::start;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster::Member;
-use retcd_storage::data_dir::{DataDir, has_member_files, is_bbolt};
+use retcd_storage::data_dir::{DataDir, Layout, has_member_files, is_bbolt};
+use retcd_storage::encryption::Keys;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, Wal};
 
@@ -46,6 +47,7 @@ use self::initial_cluster::with_members;
 use self::log::Start;
 pub use self::log::ids_of;
 use self::new_cluster::create_cluster;
+use crate::bootstrap_time;
 use crate::context::StartContext;
 
 /// The result of a bootstrap: a member's state before its threads start.
@@ -86,9 +88,8 @@ pub(crate) fn boot(
     let is_initialized = wal::exists(fs.as_ref(), &dir);
     config.log_start(is_initialized);
     // A member creates its log before its database. A new log would hide the loss, from this member and from `etcdutl recover`.
-    // Only etcd creates its database first.
     let database = data_dir.layout().backend_path();
-    if !is_initialized && database.exists() && !is_bbolt(&database).unwrap_or(false) {
+    if !is_initialized && has_used_database(data_dir.layout(), context.keys) {
         return Err(Error::LogMissing { dir, database });
     }
     let start = if is_initialized {
@@ -102,12 +103,17 @@ pub(crate) fn boot(
         }
         let config = context.block_on(with_members(config))?;
         if config.is_new_cluster {
-            create_cluster(&config, &dir, context)?
+            let start = create_cluster(&config, &dir, context)?;
+            bootstrap_time::save(data_dir.layout())?;
+            start
         } else {
             let (ids, members) = context.block_on(find_running_cluster(&config, context))?;
             join(&config, &dir, Joined { ids, members }, context)?
         }
     };
+    if config.force_new_cluster && is_initialized {
+        bootstrap_time::remove(data_dir.layout());
+    }
     let Start { ids, wal, initial, snapshot, log_bytes, is_new, peers } = start;
     let machine = open(&snapshot, &initial)?;
     let snapshot_index = snapshot.index;
@@ -136,4 +142,14 @@ pub(crate) fn boot(
         needs_screening,
         peers,
     })
+}
+
+/// Whether there is a database that cannot have been created before the log. Only etcd creates its
+/// database first. If that is unreadable, its conversion reports the damage.
+pub(crate) fn has_used_database(layout: &Layout, keys: &Keys) -> bool {
+    let path = layout.backend_path();
+    if is_bbolt(&path).unwrap_or(false) {
+        return retcd_conversion::applied_index_of(&path, keys).is_ok_and(|index| index > 0);
+    }
+    path.exists()
 }

@@ -24,6 +24,8 @@ use super::{
     Error, PAUSE, Prepared, ReplacementHistory, ask_vacancy, client_of, forget, joined, load,
     new_id, save,
 };
+use crate::announced_urls::own_peer_urls;
+use crate::bootstrap::has_used_database;
 use crate::context::StartContext;
 use crate::member_profile::own_id;
 use crate::shadow_record::Record;
@@ -51,6 +53,7 @@ pub(crate) fn prepare(
         context,
         damage,
         others: Vec::new(),
+        own_urls: Vec::new(),
         warning: Reminder::default(),
         silence_warning: Reminder::first_at(Instant::now() + config.peer_timeout()),
         proposals: 0,
@@ -81,6 +84,8 @@ struct Replacement<'a> {
     context: &'a StartContext<'a>,
     damage: Option<String>,
     others: Vec<MemberClient>,
+    /// This host's peer URLs, by the plan.
+    own_urls: Vec<String>,
     warning: Reminder,
     silence_warning: Reminder,
     proposals: usize,
@@ -125,6 +130,7 @@ impl Replacement<'_> {
         let layout = self.data_dir.layout();
         let mut files = self.files();
         self.others = self.one_per_url(Some(plan.cluster), &plan.others);
+        self.own_urls = own_peer_urls(self.config, Some(plan.peer_urls.clone()));
         loop {
             let answers = match files {
                 Files::Whole(_) => Vec::new(),
@@ -207,7 +213,8 @@ impl Replacement<'_> {
 
     fn files(&self) -> Files {
         let layout = self.data_dir.layout();
-        if !wal::exists(&RealFs, &layout.wal_dir()) && !layout.backend_path().exists() {
+        if !wal::exists(&RealFs, &layout.wal_dir()) && !has_used_database(layout, self.context.keys)
+        {
             return Files::Missing;
         }
         let own = own_id(layout).filter(|_| self.damage.is_none());
@@ -320,8 +327,8 @@ impl Replacement<'_> {
     }
 
     fn is_here(&self, member: &Member) -> bool {
-        let mut urls = member.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
-        urls.any(|url| self.config.initial_advertise_peer_urls.contains(&url))
+        let is_own = |url: &String| self.own_urls.iter().any(|own| own.eq_ignore_ascii_case(url));
+        member.peer_urls.iter().any(is_own)
     }
 
     /// Proposes a change through a different member on each attempt, because a member may be partitioned from the rest.
@@ -367,15 +374,11 @@ impl Replacement<'_> {
 
 /// All peer URLs of other members that the configuration or the files name.
 fn others(config: &Config, remains: &Remains, own_id: Option<u64>) -> Vec<String> {
-    let own = config.initial_advertise_peer_urls.to_strings();
     let members = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
     let mut urls: Vec<String> = members.flat_map(|(_, urls)| urls.to_strings()).collect();
     urls.extend(config.joining.urls.iter().map(Url::to_string));
-    let mut add = |member: Member| {
-        if Some(member.id) != own_id && !member.peer_urls.iter().any(|url| own.contains(url)) {
-            urls.extend(member.peer_urls);
-        }
-    };
+    let mut stored = Vec::new();
+    let mut add = |member: Member| stored.push(member);
     if let Ok(database) = &remains.database {
         let _ = database.backend.scan(Bucket::Members, &[], &mut |_, json| {
             serde_json::from_slice(json).into_iter().for_each(&mut add);
@@ -390,6 +393,11 @@ fn others(config: &Config, remains: &Remains, own_id: Option<u64>) -> Vec<String
             serde_json::from_slice(&change.context).into_iter().for_each(&mut add);
         }
     }
+    let (listed, others): (Vec<_>, Vec<_>) =
+        stored.into_iter().partition(|it| Some(it.id) == own_id);
+    let own = own_peer_urls(config, listed.into_iter().next().map(|member| member.peer_urls));
+    let others = others.into_iter().map(|member| member.peer_urls);
+    urls.extend(others.filter(|theirs| !theirs.iter().any(|url| own.contains(url))).flatten());
     urls.retain(|url| !own.contains(url));
     urls
 }

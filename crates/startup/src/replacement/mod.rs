@@ -29,7 +29,7 @@ use retcd_storage::data_dir::{self, Layout};
 use crate::bootstrap::Joined;
 pub(crate) use before_start::prepare;
 pub use history::ReplacementHistory;
-pub(crate) use search::{bootstrap_config, waiting_host};
+pub(crate) use search::{bootstrap_config, waiting_host, waiting_host_at};
 
 /// The pause between two steps, each of which waits for its responses.
 pub const PAUSE: Duration = Duration::from_millis(200);

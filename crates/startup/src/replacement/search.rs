@@ -43,7 +43,15 @@ pub(crate) fn waiting_host(
     kind: MemberKind,
     sign_of_cluster: Option<String>,
 ) -> WaitingHost {
-    let mut other_urls = config.initial_advertise_peer_urls.to_strings();
+    waiting_host_at(config.initial_advertise_peer_urls.to_strings(), kind, sign_of_cluster)
+}
+
+/// As [`waiting_host`], for a host that knows its peer URLs from a member list.
+pub(crate) fn waiting_host_at(
+    mut other_urls: Vec<String>,
+    kind: MemberKind,
+    sign_of_cluster: Option<String>,
+) -> WaitingHost {
     other_urls.sort_by(|one, other| other.cmp(one));
     let url = other_urls.pop().unwrap_or_default();
     let process = retcd_tokens::random_letters();
@@ -266,8 +274,10 @@ impl<'a> Search<'a> {
     /// enabled. Only the client ports report whether it is; if none answers, the host is admitted.
     async fn check_etcd(&self, url: &Url, found: &PeerMemberList) -> Result<(), Error> {
         // The start would refuse such a member too, but only after the cluster has added a learner.
+        let is_here = |it: &&Member| it.peer_urls.iter().any(|url| self.peer_urls.contains(url));
+        let former = found.members.iter().find(is_here).map(|member| member.id);
         if let Survey::Old { url, version } =
-            survey(&found.members, self.config, self.context.dialer, VERSION_TIMEOUT).await
+            survey(&found.members, former, self.context.dialer, VERSION_TIMEOUT).await
         {
             return Err(Error::OldMember { url, version });
         }

@@ -6,7 +6,7 @@ use std::process::Command;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, binary, last_release, server_binary,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, binary, last_release, real_etcd, server_binary,
 };
 use tempfile::TempDir;
 
@@ -128,4 +128,87 @@ async fn the_replaced_cluster_is_fenced_durably_and_only_on_request() {
     std::fs::remove_dir_all(&wal).unwrap();
     std::fs::rename(old.join("member/wal"), wal).unwrap();
     expect_refused_start(&mut cluster, 0, "another history than the database");
+}
+
+const SECOND_BOOTSTRAP: &str = "has bootstrapped an empty cluster";
+
+/// A cluster that has grown from its first member, as with kubeadm. That member has lost its disk
+/// and has bootstrapped again, while the other one is down.
+async fn bootstrapped_again(program: &Path) -> Cluster {
+    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(program)])).await;
+    cluster.add(MemberPlan::of(program), false).await;
+    put(&mut cluster, 1, "old").await;
+    (0..2).for_each(|slot| cluster.kill(slot));
+    std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    cluster.start_again_as(0, &server_binary());
+    put(&mut cluster, 0, "new").await;
+    cluster
+}
+
+#[tokio::test]
+async fn a_first_member_that_has_bootstrapped_again_stops_for_good() {
+    let etcd = real_etcd().map(|dir| dir.join("etcd"));
+    for program in [Some(server_binary()), etcd].into_iter().flatten() {
+        let mut cluster = bootstrapped_again(&program).await;
+        cluster.restart(0).await;
+        cluster.start_again(1);
+        cluster.process(0).expect(SECOND_BOOTSTRAP, CLUSTER_TIMEOUT);
+        assert!(!cluster.process(0).wait(CLUSTER_TIMEOUT).success());
+        assert!(cluster.process(1).ended().is_none());
+        (0..2).for_each(|slot| cluster.kill(slot));
+        expect_refused_start(&mut cluster, 0, SECOND_BOOTSTRAP);
+
+        std::fs::remove_file(cluster.data_dir(0).join("member/fenced-bootstrap")).unwrap();
+        cluster.start_again(0);
+        expect_keys(&mut cluster, 0, &["new"]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_forgotten_member_stops_neither_an_established_nor_a_restored_cluster() {
+    for is_restored in [false, true] {
+        let mut cluster = bootstrapped_again(&server_binary()).await;
+        let (data, dir) = (cluster.data_dir(0), TempDir::new().unwrap());
+        if is_restored {
+            let file = dir.path().join("snapshot");
+            let mut save = Command::new(binary("etcdctl"));
+            run(save.args(["--endpoints", &cluster.endpoint(0), "snapshot", "save"]).arg(&file));
+            cluster.kill(0);
+            std::fs::remove_dir_all(&data).unwrap();
+            let mut restore = Command::new(binary("etcdutl"));
+            restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&data);
+            restore.args(["--name", cluster.name(0)]);
+            restore.args(["--initial-cluster", &cluster.flags(0).cluster_entry()]);
+            run(restore.args(["--initial-advertise-peer-urls", &cluster.peer_url(0)]));
+        } else {
+            cluster.stop(0).await;
+            std::fs::write(data.join("member/bootstrapped"), "0").unwrap();
+        }
+        cluster.start_again(0);
+        cluster.start_again(1);
+        for _ in 0..3 {
+            cluster.process(0).expect("history mismatch", CLUSTER_TIMEOUT);
+        }
+        expect_keys(&mut cluster, 0, &["new"]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_majority_that_has_bootstrapped_again_stops_when_the_last_copy_returns() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    for _ in 0..50 {
+        put(&mut cluster, 2, "old").await;
+    }
+    cluster.stop(2).await;
+    for slot in 0..2 {
+        cluster.kill(slot);
+        std::fs::remove_dir_all(cluster.data_dir(slot)).unwrap();
+    }
+    (0..2).for_each(|slot| cluster.start_again(slot));
+    put(&mut cluster, 0, "new").await;
+    expect_keys(&mut cluster, 1, &["new"]).await;
+    cluster.start_again(2);
+    for slot in 0..2 {
+        cluster.process(slot).expect(SECOND_BOOTSTRAP, CLUSTER_TIMEOUT);
+    }
 }

@@ -3,9 +3,9 @@
 use std::process::Command;
 
 use retcd_client::{Get, Put};
-use retcd_testkit::fixture::{client, client_of};
+use retcd_testkit::fixture::{client, client_of, enable_auth, etcdctl_of};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, Plan, Port, Process, Server, ServerFlags, clean_command,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process, Server, ServerFlags, clean_command,
     last_release, older_etcd, real_etcd, server_binary,
 };
 
@@ -179,6 +179,55 @@ async fn first_members_may_start_with_the_state_existing() {
     let mut second = start(1, "existing", WAITS);
     let _third = start(2, "existing", ready);
     second.expect(ready, CLUSTER_TIMEOUT);
+}
+
+/// As a pod whose name resolves only once it is ready.
+#[tokio::test]
+async fn an_added_voter_that_cannot_be_dialed_gets_the_database() {
+    for has_users in [false, true] {
+        let cluster = Cluster::start(Plan::new(1)).await;
+        let (mut server, closed) = (Server::new("added"), Port::reserve());
+        server.flags.advertised_peer_url = closed.url();
+        let mut etcdctl = etcdctl_of(&cluster, 0);
+        if has_users {
+            (etcdctl, _) = enable_auth(&etcdctl);
+        }
+        etcdctl.expect(&["member", "add", "added", "--peer-urls", &closed.url()]);
+        let members = [&cluster.flags(0), &server.flags].map(ServerFlags::cluster_entry).join(",");
+        let mut command = server.flags.command(&server_binary());
+        command.args(["--initial-cluster", &members, "--initial-cluster-state=existing"]);
+        let mut process = Process::spawn(&mut command);
+        process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+        etcdctl.expect(&["put", "key", "value"]);
+    }
+}
+
+#[test]
+fn a_first_member_that_cannot_dial_its_peer_becomes_ready() {
+    let (mut servers, closed) = (["m0", "m1"].map(Server::new), Port::reserve());
+    servers[0].flags.advertised_peer_url = closed.url();
+    let members = servers.each_ref().map(|it| it.flags.cluster_entry()).join(",");
+    let mut processes = servers.each_ref().map(|server| {
+        Process::spawn(server.flags.command(&server_binary()).args(["--initial-cluster", &members]))
+    });
+    for process in &mut processes {
+        process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+    }
+}
+
+#[tokio::test]
+async fn a_host_with_an_etcd_database_but_no_log_replaces_its_member() {
+    let Some(etcd) = real_etcd().map(|dir| dir.join("etcd")) else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 3])).await;
+    client_of(&cluster, 0).put(Put::new("key", "value")).await.unwrap();
+    cluster.stop(0).await;
+    std::fs::remove_dir_all(cluster.data_dir(0).join("member/wal")).unwrap();
+    let mut command = cluster.flags(0).command(&server_binary());
+    let mut process = Process::spawn(command.args(["--join", &cluster.peer_url(1)]));
+    process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+    let found = client_of(&cluster, 0).range(Get::key("key").serializable()).await.unwrap();
+    assert_eq!(found.kvs[0].value, "value");
+    assert_ne!(found.header.unwrap().member_id, cluster.id(0));
 }
 
 /// etcd crashes here.
