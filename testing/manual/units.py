@@ -24,6 +24,9 @@ def units(lab: Lab) -> None:
     kept = ["2020-01-01T0000Z.db.copy", "before-upgrade.db", "kept/2020-01-01T0000Z.db"]
     m1.type(f"mkdir {SNAPSHOTS}/kept; cd {SNAPSHOTS}; touch -d 2020-01-01 2020-01-01T0000Z.db {' '.join(kept)}; chown -R etcd .")
     assert m1.type("systemctl start etcd-backup; find * -type f -mtime +1 | sort").split() == kept
+    m2.type("systemctl stop etcd")
+    assert not m1.succeeds("systemctl start etcd-backup"), "the timer accepts an unconfirmed snapshot"
+    m2.type("systemctl start etcd")
 
     m1.type("until etcdctl member remove $(etcdctl member list | grep m2 | cut -d, -f1); do sleep 1; done")
     wait_until("the removed member stays stopped", lambda: m2.run("systemctl is-active etcd").stdout == "inactive\n")

@@ -56,13 +56,15 @@ impl Node {
         let is_recent = self.reader.revision() == 1
             || bootstrapped.elapsed().unwrap_or_default() < RECENT_BOOTSTRAP;
         let is_copy = caller.is_some_and(|it| it.is_restored_from(&own) || it.shares_mark(&own));
-        if !is_recent || is_copy || own.fork().is_some() {
+        // An arbiter bootstraps beside restored members too, and serves no keys.
+        if !is_recent || is_copy || own.fork().is_some() || !self.local.profile().holds_keys {
             return false;
         }
         // In this order, the list is at least as new as the index.
         let (applied, members) = (self.reader.applied_index(), self.reader.members());
         let is_listed = members.iter().any(|member| member.id == id);
-        match caller.filter(|caller| caller.conflict(&own) == Some(Conflict::Origin)) {
+        // An unknown origin proves nothing: the caller may have joined as an etcd member.
+        match caller.filter(|caller| caller.contradiction(&own) == Some(Conflict::Origin)) {
             // A listed member that was restored alone has no quorum, and so a shorter log.
             Some(caller) => !is_listed || caller.applied() > applied,
             // Nobody can join the only member without an entry in that member's log.

@@ -6,7 +6,8 @@ use std::process::Command;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, binary, last_release, real_etcd, server_binary,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, binary, http, last_release, real_etcd,
+    server_binary,
 };
 use tempfile::TempDir;
 
@@ -211,4 +212,28 @@ async fn a_majority_that_has_bootstrapped_again_stops_when_the_last_copy_returns
     for slot in 0..2 {
         cluster.process(slot).expect(SECOND_BOOTSTRAP, CLUSTER_TIMEOUT);
     }
+}
+
+#[tokio::test]
+async fn only_a_certain_conflict_stops_a_new_member_and_never_an_arbiter() {
+    let (full, arbiter) = (MemberPlan::new(), MemberPlan::new().with_args(&["--arbiter"]));
+    let mut cluster = Cluster::start(Plan::of(vec![full.clone(), full, arbiter])).await;
+    let cluster_id = cluster.status(0).await.unwrap().header.unwrap().cluster_id;
+    let is_fenced_by = |slot: usize, dir: &str, origin: &str| {
+        let caller = cluster.id(1);
+        let headers = format!(
+            "X-Etcd-Cluster-ID: {cluster_id:x}\r\nX-Server-From: {caller:x}\r\n\
+             X-Server-Version: 3.7.0\r\nX-Min-Cluster-Version: 3.0.0\r\n\
+             X-Retcd-History: {{{origin}\"marksAfter\":999,\"applied\":1000}}\r\n"
+        );
+        let path = format!("/raft/stream/message/{caller:x}");
+        let request = http::Request { headers: &headers, ..http::Request::new("GET", &path) };
+        // A member that exits sends no response.
+        drop(request.open(cluster.peer_url(slot).trim_start_matches("http://")));
+        cluster.data_dir(slot).join(dir).join("fenced-bootstrap").exists()
+    };
+    let other_origin = r#""id":1,"startRevision":7,"#;
+    assert!(!is_fenced_by(2, "arbiter", other_origin));
+    assert!(!is_fenced_by(0, "member", ""));
+    assert!(is_fenced_by(0, "member", other_origin));
 }
