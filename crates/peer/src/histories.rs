@@ -5,7 +5,7 @@
 //!
 //! Only responses from the configured peer URLs count against this member. Any host can send a
 //! request with a member's IDs, such as a clone in a staging environment. The exception is a member
-//! that has just bootstrapped: it may know no peer to ask, so it is told of such requests.
+//! that has just bootstrapped: it may know no peer to ask, so it is notified of such requests.
 
 use std::time::Duration;
 
