@@ -1,4 +1,4 @@
-//! Detects that the cluster was restored: it has another ID, or its revision went back.
+//! Detects that the cluster was restored: it has another ID, or its revision went back or jumped.
 //!
 //! A lagging member also reports an older revision, so only a linearizable read decides.
 
@@ -12,6 +12,8 @@ use crate::attempts::Retry;
 use crate::{Client, Error};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// More revisions than any member lags, and a tenth of the step by which a restore raises them.
+const JUMP_MIN: u128 = 100_000_000;
 
 /// The newest known point of a cluster's history. The default is consistent with any history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,6 +44,13 @@ impl Seen {
     /// Whether the member that sent `header` lacks this point.
     pub(crate) fn is_missing_from(self, header: &ResponseHeader) -> bool {
         self.is_other_cluster(header) || header.cluster_id != 0 && header.revision < self.revision
+    }
+
+    /// Whether only a restore explains the revision of `header`, which has come `elapsed` after
+    /// this point. No cluster makes a revision each microsecond.
+    pub(crate) fn has_jumped(self, header: &ResponseHeader, elapsed: Duration) -> bool {
+        let ahead = u128::try_from(header.revision.saturating_sub(self.revision)).unwrap_or(0);
+        self.cluster_id != 0 && header.cluster_id != 0 && ahead > JUMP_MIN + elapsed.as_micros()
     }
 }
 
@@ -78,5 +87,8 @@ mod tests {
         assert!(seen.is_missing_from(&header(1, 4)) && seen.is_missing_from(&header(2, 9)));
         assert!(!seen.is_missing_from(&header(1, 5)) && !seen.is_missing_from(&header(0, 0)));
         assert!(!Seen::default().is_missing_from(&header(2, 1)));
+        let jumps =
+            |revision, secs| seen.has_jumped(&header(1, revision), Duration::from_secs(secs));
+        assert!(jumps(1_000_000_000, 60) && !jumps(1_000_000_000, 3600) && !jumps(1_000_000, 0));
     }
 }

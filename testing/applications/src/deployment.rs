@@ -205,21 +205,20 @@ impl Deployment {
         }
     }
 
-    /// Replaces the data of all members. The cluster ID derives from `token`.
-    pub(crate) fn restore(&mut self, snapshot: &Path, token: &str) -> anyhow::Result<()> {
+    /// Replaces the data of all members. `flag` is for `etcdutl snapshot restore`.
+    pub(crate) fn restore(&mut self, snapshot: &Path, flag: &str) -> anyhow::Result<()> {
         let flags: Vec<_> = (0..MEMBERS).map(|slot| self.cluster.flags(slot)).collect();
         let entries: Vec<_> = flags.iter().map(retcd_testkit::ServerFlags::cluster_entry).collect();
         (0..MEMBERS).for_each(|slot| self.cluster.kill(slot));
         for member in &flags {
             std::fs::remove_dir_all(&member.data_dir)?;
             let output = clean_command(&self.programs.join("etcdutl"))
-                .args(["snapshot", "restore"])
+                .args(["snapshot", "restore", flag])
                 .arg(snapshot)
                 .arg("--data-dir")
                 .arg(&member.data_dir)
                 .args(["--name", &member.name, "--initial-cluster", &entries.join(",")])
                 .args(["--initial-advertise-peer-urls", &member.advertised_peer_url])
-                .args(["--initial-cluster-token", token])
                 .output()?;
             ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }

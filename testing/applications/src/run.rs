@@ -22,6 +22,12 @@ use crate::{data, discovery, locks, proxy, views};
 
 /// Compaction keeps this much history: a quiet watch's progress interval, and two failovers.
 const HISTORY: Duration = Duration::from_secs(15);
+/// After a restore the revision jumps, the cluster ID changes, or the revision goes back.
+const RESTORE_FLAGS: [&str; 3] = [
+    "--initial-cluster-token=etcd-cluster",
+    "--initial-cluster-token=restored",
+    "--bump-revision=0",
+];
 
 #[derive(Debug)]
 struct Settings {
@@ -29,8 +35,7 @@ struct Settings {
     has_mtls: bool,
     round_trip: Duration,
     token_ttl_secs: u64,
-    /// The original token keeps the cluster ID.
-    restore_token: &'static str,
+    restore_flag: &'static str,
 }
 
 /// The members have different data, which ends a seed.
@@ -44,7 +49,7 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
         has_mtls: random.one_in(2),
         round_trip: Duration::from_millis([0, 0, 50][random.index(3)]),
         token_ttl_secs: [3, 3, 300][random.index(3)],
-        restore_token: ["etcd-cluster", "restored"][random.index(2)],
+        restore_flag: RESTORE_FLAGS[random.index(RESTORE_FLAGS.len())],
     };
     println!("seed {seed}: {settings:?}");
     let token_ttl = format!("--auth-token-ttl={}", settings.token_ttl_secs);
@@ -109,7 +114,7 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
         let guards = survivors.lock().await;
         oracle.log("restore");
         oracle.is_restoring.set(true);
-        deployment.restore(&snapshot, settings.restore_token)?;
+        deployment.restore(&snapshot, settings.restore_flag)?;
         deployment.leader().await;
         oracle.ticks.borrow_mut().clear();
         tokio::join!(survivors.check(&oracle, guards), sleep(LIMIT));

@@ -270,9 +270,20 @@ impl NewestWrite {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the cluster that sent `header` is known to lack the write.
-    async fn is_undone(&self, client: &Client, header: &ResponseHeader) -> bool {
+    /// Whether the cluster that sent `header` lacks the write, or has been restored since the
+    /// `previous` renewal.
+    async fn is_undone(
+        &self,
+        client: &Client,
+        header: &ResponseHeader,
+        previous: &(ResponseHeader, Instant),
+    ) -> bool {
         let (seen, key) = self.lock().clone();
+        let mut newest = seen;
+        newest.advance(&previous.0);
+        if seen != Seen::default() && newest.has_jumped(header, previous.1.elapsed()) {
+            return true;
+        }
         if seen.is_other_cluster(header) || !seen.is_missing_from(header) {
             return seen.is_other_cluster(header);
         }
@@ -289,7 +300,7 @@ async fn renew(
     newest_write: &NewestWrite,
 ) -> String {
     let (mut breaks, mut renewed) = (client.renewals.breaks.subscribe(), Instant::now());
-    let mut is_first = true;
+    let (mut is_first, mut previous) = (true, (ResponseHeader::default(), renewed));
     loop {
         let outcome = tokio::select! {
             outcome = renewals.next() => outcome,
@@ -327,9 +338,11 @@ async fn renew(
             Err(error) => return error.to_string(),
         };
         is_first = false;
-        if Box::pin(newest_write.is_undone(client, &reply.header.unwrap_or_default())).await {
+        let header = reply.header.unwrap_or_default();
+        if Box::pin(newest_write.is_undone(client, &header, &previous)).await {
             return retcd_api::RESTORED_REASON.to_owned();
         }
+        previous = (header, renewed);
         let ttl = Duration::from_secs(reply.ttl.unsigned_abs());
         let margin = RENEWAL_MARGIN.min(ttl.saturating_sub(RENEWAL_INTERVAL_MIN));
         renewals.renew_by(renewals.certain_until() - margin);
