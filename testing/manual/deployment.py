@@ -36,4 +36,5 @@ def wait_for_backup(lab: Lab) -> None:
 def rebuild(lab: Lab, source: str, old_revision: int) -> None:
     lab.follow(RECOVERY.under("1.", "2.", source, "3.", "4."))
     lab.check()
-    assert revision(lab) > old_revision + 999_000_000
+    # The revision follows the clock, and the last restore was more than a second ago.
+    assert revision(lab) > old_revision + 1_000_000

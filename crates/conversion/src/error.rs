@@ -43,7 +43,7 @@ pub enum Error {
 
     #[error(
         "{} was written by etcd before 3.5 and cannot be joined with a log: start retcd on a copy of the newest data dir with \
-         --force-new-cluster, which drops the entries that it does not know to be committed",
+         --force-new-cluster",
         path.display()
     )]
     TooOld { path: PathBuf },
@@ -81,8 +81,8 @@ pub enum Error {
     )]
     TooNew { path: PathBuf, version: String, known: Version },
 
-    #[error("revision {revision} cannot be increased by {bump}")]
-    Bump { revision: i64, bump: u64 },
+    #[error("revision {revision} cannot be increased beyond {max}: lower --bump-revision")]
+    Bump { revision: i64, max: i64 },
 
     #[error("{} is etcd's own database already", path.display())]
     NothingToExport { path: PathBuf },
@@ -120,6 +120,21 @@ pub enum Error {
         dir.display()
     )]
     LogBehind { dir: PathBuf, last: u64, applied: u64 },
+
+    #[error(
+        "the log in {} is cut off or older than the database, so the member's last writes may be \
+         missing: check --wal-dir, replace the member, or continue without them with \
+         --accept-data-loss",
+        dir.display()
+    )]
+    LogEndLost { dir: PathBuf },
+
+    #[error(
+        "the log in {} has a --force-new-cluster that is not in the database yet: start and stop \
+         the member once",
+        dir.display()
+    )]
+    UnappliedBump { dir: PathBuf },
 
     #[error(
         "the log in {} has entries newer than the database that need etcd {needed}, which is above {target}: start and stop the \

@@ -18,6 +18,7 @@ use retcd_api::retcdpb::StoredLimits;
 use retcd_api::walpb;
 use retcd_bbolt::{PageSize, Writer};
 use retcd_state_machine::DurableState;
+use retcd_state_machine::bump::Bump;
 use retcd_state_machine::cluster::{Downgrade, Member};
 use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::schema::{Bucket, cluster, meta};
@@ -34,12 +35,14 @@ use crate::rollback::limits_capacity;
 use crate::{Error, Membership, Obstacle, Origin, RollbackFacts, Version, durable_state, in_place};
 
 /// The etcd that will use an export. Unset values are those of the member's [`Origin`], or else
-/// etcd 3.7 without a quota.
+/// etcd 3.7 with the member's own settings.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Target {
     /// A higher cluster version is lowered to this one.
     pub version: Option<Version>,
     pub quota_bytes: Option<u64>,
+    /// Whether etcd may get a log that has lost its end.
+    pub accepts_loss: bool,
 }
 
 /// The summary of an export.
@@ -52,8 +55,6 @@ pub struct Exported {
     pub has_dropped_limits: bool,
     /// The end of the log is cut off, so the last writes may be missing.
     pub is_log_end_lost: bool,
-    /// The size of etcd's database, in which no value is compressed.
-    pub database_bytes: u64,
 }
 
 /// Exports the data dir `from` to the staging layout `to` of a new one. `keys` are those of `from`;
@@ -99,10 +100,11 @@ impl Export {
             Err(_) if target.version.is_some() => None,
             loaded => loaded?,
         };
+        let known = origin.unwrap_or_else(|| Origin::assumed(from));
         let etcd = Origin {
-            version: target.version.or_else(|| origin.map(|it| it.version)).unwrap_or(Version::OWN),
-            quota_backend_bytes: target.quota_bytes.or_else(|| origin?.quota_backend_bytes),
-            max_learners: origin.map_or(usize::MAX, |it| it.max_learners),
+            version: target.version.unwrap_or(known.version),
+            quota_backend_bytes: target.quota_bytes.or(known.quota_backend_bytes),
+            ..known
         };
         let state = LmdbBackend::open_read_only(&path, Options::with_keys(keys))?.pin()?;
         let durable = durable_state(&state)?.ok_or(Error::Empty { path })?;
@@ -110,13 +112,17 @@ impl Export {
             let reason = "the member has since run with another one, as the file `unused` shows";
             return Err(Error::WrongLog { dir: from.wal_dir(), reason });
         }
-        let is_log_end_lost = salvage(&RealFs, &from.wal_dir(), durable.index, keys)?.is_end_lost;
+        let is_cut_off = salvage(&RealFs, &from.wal_dir(), durable.index, keys)?.is_end_lost;
         let log = Log::read(&from.wal_dir(), durable.index, keys)?;
         let membership = Membership::read(&state)?.lowered_to(etcd.version);
         // The member may have lost votes and acknowledged entries too, which the export would hide.
         if log.last_index < durable.index && membership.members().len() > 1 {
             let (dir, last, applied) = (from.wal_dir(), log.last_index, durable.index);
             return Err(Error::LogBehind { dir, last, applied });
+        }
+        let is_log_end_lost = is_cut_off || log.last_index < durable.index;
+        if is_log_end_lost && !target.accepts_loss {
+            return Err(Error::LogEndLost { dir: from.wal_dir() });
         }
         let (facts, has_dropped_limits) =
             facts(&state, membership.members(), &log.entries, destination)?;
@@ -131,13 +137,7 @@ impl Export {
             });
         }
         log.check(&from.wal_dir(), etcd.version)?;
-        let summary = Exported {
-            etcd,
-            ignored,
-            has_dropped_limits,
-            is_log_end_lost,
-            database_bytes: facts.database_bytes,
-        };
+        let summary = Exported { etcd, ignored, has_dropped_limits, is_log_end_lost };
         Ok(Export { state, durable, membership, log, summary })
     }
 
@@ -307,8 +307,14 @@ impl Log {
         Ok(())
     }
 
-    /// Refuses entries that set a newer cluster version: an older etcd would stop when it applies them.
+    /// Refuses a bump, which etcd would ignore, and entries that set a newer cluster version, at
+    /// which an older etcd would stop.
     fn check(&self, dir: &Path, target: Version) -> Result<(), Error> {
+        let changes = self.entries.iter().filter(|it| it.r#type() == EntryType::EntryConfChange);
+        let mut changes = changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok());
+        if changes.any(|change| Bump::of_conf_change(&change).is_some()) {
+            return Err(Error::UnappliedBump { dir: dir.to_path_buf() });
+        }
         for entry in self.entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal) {
             let request = decode_request(&entry.data)
                 .map_err(|source| Error::LogEntry { index: entry.index, source })?;

@@ -60,12 +60,12 @@ pub use in_place::{export_in_place, finish_export, is_interrupted as has_interru
 pub use learner_limit::{LEARNER_LIMIT_GUESSES, LearnerLimit};
 pub use live_file::LiveFile;
 pub use membership::Membership;
-pub use meta::{applied_index, applied_index_of, durable_state, member_ids_of, storage_version};
+pub use meta::{applied_index, applied_index_of, durable_state, members_of, storage_version};
 pub use origin::{Origin, etcd_version_of};
 pub use records::{RecordReceiver, write_records};
 pub use recover::{Database, Recovered, Remains, Way, furthest, read_all, recover};
 pub use replay::Replay;
-pub use restore::{Bump, NewCluster, restore, restore_in_place};
+pub use restore::{NewCluster, restore, restore_in_place};
 pub use rewrite::{MetaChange, Rewritten, rewrite};
 pub use rollback::{Obstacle, RollbackFacts, database_bytes_max, needed_quota};
 pub use sample::Sample;

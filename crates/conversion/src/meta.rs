@@ -5,6 +5,7 @@ use std::path::Path;
 
 use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::Failure;
+use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_storage::backend::Pinned;
 use retcd_storage::encryption::Keys;
@@ -28,15 +29,17 @@ pub fn applied_index_of(path: &Path, keys: &Keys) -> Result<u64, Failure> {
 }
 
 /// The members that a file in either format lists.
-pub fn member_ids_of(path: &Path, keys: &Keys) -> Result<Vec<u64>, Failure> {
-    let mut ids = Vec::new();
-    let Some(file) = open_stored(path, keys)? else { return Ok(ids) };
-    file.scan(Bucket::Members, &[], &mut |key, _| {
+/// An unreadable record gives a member with only an ID.
+pub fn members_of(path: &Path, keys: &Keys) -> Result<Vec<Member>, Failure> {
+    let mut members = Vec::new();
+    let Some(file) = open_stored(path, keys)? else { return Ok(members) };
+    file.scan(Bucket::Members, &[], &mut |key, json| {
         let id = std::str::from_utf8(key).ok().and_then(|id| u64::from_str_radix(id, 16).ok());
-        ids.extend(id);
+        members
+            .extend(id.map(|id| Member { id, ..serde_json::from_slice(json).unwrap_or_default() }));
         ControlFlow::Continue(())
     })?;
-    Ok(ids)
+    Ok(members)
 }
 
 fn parse_index(stored: Option<Vec<u8>>) -> Result<u64, Failure> {

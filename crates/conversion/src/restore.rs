@@ -10,6 +10,7 @@ use prost::Message;
 use retcd_api::raftpb::{self, ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
 use retcd_api::{etcdserverpb, walpb};
 use retcd_state_machine::backend::{Backend, Batch, Change, Encoded};
+use retcd_state_machine::bump::{BUMPED_REVISION_MAX, Bump};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::history::{Fork, HistoryRecord};
 use retcd_state_machine::mvcc::{RecordKey, Revision};
@@ -42,15 +43,6 @@ pub struct NewCluster {
     pub fenced_cluster: Option<u64>,
 }
 
-/// An increase of the revision, so that clients never see a lower one than before. All older
-/// revisions are compacted.
-#[derive(Debug, Clone, Copy)]
-pub enum Bump {
-    /// Counted from the newest stored record, as in etcd.
-    By(u64),
-    To(i64),
-}
-
 /// Writes a member's files to the staging layout of a new data dir, with a copy of a database.
 /// Returns the record of the new history.
 ///
@@ -72,7 +64,9 @@ pub fn restore(
         Ok(loader.add(item)?)
     })?;
     let hashed = hash.finish(snapshot)?;
-    let bumped = bump.map(|bump| bump.apply(found.revision.main)).transpose()?;
+    // As in etcd, a step counts from the newest stored record.
+    let newest = found.revision.main;
+    let bumped = bump.map(|bump| check_bump(newest, bump.above(newest))).transpose()?;
     let start = Start::new(snapshot, found.index, hashed, new, bumped)?;
     for (key, record) in &start.batch.records {
         loader.put(Bucket::Key, key.as_bytes(), record)?;
@@ -101,7 +95,7 @@ pub fn restore_in_place(
     let pinned = database.pin()?;
     let (index, hashed) = (applied_index(&pinned)?, hash_pinned(&pinned, &|| false)?);
     drop(pinned);
-    let bumped = first_revision.map(|it| Bump::To(it).apply(hashed.revision)).transpose()?;
+    let bumped = first_revision.map(|it| check_bump(hashed.revision, it)).transpose()?;
     let mut start = Start::new(&database, index, hashed, new, bumped)?;
     let mut removals = Vec::new();
     for bucket in [Bucket::Members, Bucket::MembersRemoved, Bucket::Meta] {
@@ -193,25 +187,20 @@ pub(crate) fn is_kept(bucket: Bucket, key: &[u8]) -> bool {
     )
 }
 
-impl Bump {
-    /// The new revision of a database whose newest record has `revision`.
-    fn apply(self, revision: i64) -> Result<i64, Error> {
-        let bump = match self {
-            Bump::By(bump) => bump,
-            Bump::To(target) => target.abs_diff(revision),
-        };
-        let main = revision.saturating_add_unsigned(bump);
-        if main > REVISION_MAX {
-            return Err(Error::Bump { revision, bump });
-        }
-        assert!(main > revision, "a bump raises the revision");
-        tracing::info!(
-            latest_revision = revision,
-            new_latest_revision = main,
-            "bumping the revision and marking earlier ones as compacted"
-        );
-        Ok(main)
+/// Returns `bumped`, if a database at `revision` may be raised to it.
+fn check_bump(revision: i64, bumped: i64) -> Result<i64, Error> {
+    // A database that etcd has raised beyond the limit must stay restorable.
+    let max = if revision < BUMPED_REVISION_MAX { BUMPED_REVISION_MAX } else { REVISION_MAX };
+    if bumped > max {
+        return Err(Error::Bump { revision, max });
     }
+    assert!(bumped > revision, "a bump raises the revision");
+    tracing::info!(
+        latest_revision = revision,
+        new_latest_revision = bumped,
+        "bumping the revision and marking earlier ones as compacted"
+    );
+    Ok(bumped)
 }
 
 /// The first log entries, which are the same on every member of the new cluster.

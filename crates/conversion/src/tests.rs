@@ -12,6 +12,7 @@ use retcd_api::raftpb::{ConfChange, ConfChangeType, ConfState, Entry, EntryType,
 use retcd_api::{etcdserverpb, walpb};
 use retcd_bbolt::{PageSize, Writer};
 use retcd_state_machine::backend::{Backend, Batch, Change, MemoryBackend};
+use retcd_state_machine::bump::Bump;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::rules::NEWEST_LEVEL;
@@ -426,8 +427,12 @@ fn an_export_has_the_database_and_all_later_log_entries() {
     let (root, layout) = our_dir();
     let to = Layout::new(root.path().join("etcd"), None);
     let from = DataDir::open(layout).unwrap();
-    let refused =
-        export(&from, &to, Target { version: None, quota_bytes: Some(1000) }, &Keys::default());
+    let refused = export(
+        &from,
+        &to,
+        Target { quota_bytes: Some(1000), ..Target::default() },
+        &Keys::default(),
+    );
     assert!(
         matches!(refused, Err(Error::RollbackClosed { obstacle: Obstacle::Quota { .. }, .. }))
             && !to.member_dir().exists()
@@ -463,7 +468,7 @@ fn an_export_for_an_older_etcd_has_its_cluster_version() {
     let from = DataDir::open(layout).unwrap();
     let versions_in = |from: &DataDir, to: &str, target: Version| {
         let to = Layout::new(root.path().join(to), None);
-        export(from, &to, Target { version: Some(target), quota_bytes: None }, &Keys::default())
+        export(from, &to, Target { version: Some(target), ..Target::default() }, &Keys::default())
             .unwrap();
         let content = read(&BboltFile::open(&to.backend_path()).unwrap());
         let text = |bucket, key: &[u8]| {
@@ -560,7 +565,7 @@ fn an_export_in_place_that_could_not_finish_does_not_begin() {
     // A directory cannot be removed like the file that it stands for.
     std::fs::create_dir(crate::origin::path(&layout)).unwrap();
     let dir = DataDir::open(layout.clone()).unwrap();
-    let target = Target { version: Some(Version::OWN), quota_bytes: None };
+    let target = Target { version: Some(Version::OWN), ..Target::default() };
     let error = export_in_place(&dir, target, &Keys::default()).unwrap_err().to_string();
     assert!(error.contains("origin.json"), "{error}");
     finish_export(&dir).unwrap();
@@ -581,17 +586,55 @@ fn a_log_that_ends_before_the_database_is_exported_only_for_a_single_member() {
     wal.flush(true).unwrap();
     drop(wal);
     let from = DataDir::open(layout.clone()).unwrap();
-    let export_to = |name| {
+    let export_to = |name, accepts_loss| {
         let to = Layout::new(root.path().join(name), None);
-        export(&from, &to, Target::default(), &Keys::default())
+        export(&from, &to, Target { accepts_loss, ..Target::default() }, &Keys::default())
     };
-    export_to("single").unwrap();
+    assert!(matches!(export_to("single", false), Err(Error::LogEndLost { .. })));
+    assert!(export_to("single", true).unwrap().is_log_end_lost);
     let value = Some(Member { id: 0xcd, ..Member::default() }.to_json());
     let changes = vec![Change { bucket: Bucket::Members, key: b"cd".to_vec(), value }];
     let database = LmdbBackend::open(&layout.backend_path(), Options::default()).unwrap();
     database.commit(&Batch { changes, ..Batch::default() }).unwrap();
     drop(database);
-    assert!(matches!(export_to("pair"), Err(Error::LogBehind { last: 1, applied: INDEX, .. })));
+    assert!(matches!(
+        export_to("pair", true),
+        Err(Error::LogBehind { last: 1, applied: INDEX, .. })
+    ));
+}
+
+#[test]
+fn an_export_refuses_a_bump_that_is_only_in_the_log() {
+    let (_root, layout) = our_dir();
+    let (from, options) = (walpb::Snapshot::default(), wal::Options::default());
+    let (mut wal, _) = Wal::open(Arc::new(RealFs), &layout.wal_dir(), &from, options).unwrap();
+    let data = Bump::by(1).to_conf_change().encode_to_vec().into();
+    let entry = Entry { index: 11, term: 3, r#type: EntryType::EntryConfChange.into(), data };
+    wal.append(None, [EntryRef::from(&entry)].into_iter()).unwrap();
+    wal.flush(true).unwrap();
+    drop(wal);
+    let dir = DataDir::open(layout).unwrap();
+    let error = export_in_place(&dir, Target::default(), &Keys::default()).unwrap_err();
+    assert!(matches!(error, Error::UnappliedBump { .. }), "{error}");
+}
+
+#[test]
+fn a_member_that_was_not_converted_is_exported_with_its_last_quota() {
+    let (root, layout) = our_dir();
+    std::fs::remove_file(layout.snap_dir().join("db.bbolt")).unwrap();
+    let from = DataDir::open(layout.clone()).unwrap();
+    let quota_in = |name| {
+        let to = Layout::new(root.path().join(name), None);
+        export(&from, &to, Target::default(), &Keys::default())
+            .map(|it| it.etcd.quota_backend_bytes)
+    };
+    assert_eq!(quota_in("unknown").unwrap(), Some(2 << 30));
+    Origin::record(&layout, Some(1000), 1).unwrap();
+    let error = quota_in("small").unwrap_err();
+    assert!(matches!(error, Error::RollbackClosed { obstacle: Obstacle::Quota { .. }, .. }));
+    Origin::record(&layout, None, 1).unwrap();
+    assert_eq!(quota_in("unlimited").unwrap(), None);
+    assert_eq!(Origin::load(&layout).unwrap(), None);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use retcd_mutants::{Mutant, is_on};
 
 use crate::auth::{Action, Caller, Rules, required_action};
 use crate::backend::{Change, Failure};
+use crate::bump::{BUMPED_REVISION_MAX, Bump};
 use crate::check::{charge, txn_keys};
 use crate::cluster::Cluster;
 use crate::entry::decode_parts;
@@ -549,6 +550,9 @@ impl<'l> Applier<'_, 'l> {
             Failure::because(format!("membership entry {}", entry.index), error)
         })?;
         let request_id = change.id;
+        if let Some(bump) = Bump::of_conf_change(&change) {
+            self.bump_revision(bump, entry.index);
+        }
         let verdict = self
             .store
             .cluster
@@ -571,6 +575,20 @@ impl<'l> Applier<'_, 'l> {
             is_publication: false,
             is_skipped: false,
         })
+    }
+
+    /// As in a restore, a record without a key raises the revision, and a compaction follows.
+    fn bump_revision(&mut self, bump: Bump, index: u64) {
+        let revision = bump.above(self.store.revision).min(BUMPED_REVISION_MAX);
+        if revision <= self.store.revision || !self.shared.config.holds_keys {
+            return;
+        }
+        self.store.revision = revision - 1;
+        let mut writer = self.writer();
+        writer.put(b"", b"", 0);
+        let compaction = pb::CompactionRequest { revision, physical: false };
+        let written = writer.answer(Vec::new());
+        written.and_then(|_| self.compact(&compaction, index)).expect("the revision is new");
     }
 
     fn change_history(&mut self, change: impl FnOnce(&mut HistoryRecord)) {

@@ -32,6 +32,7 @@
 //! | `member_history`, `v2` | the members according to a log of etcd; entries of the v2 API |
 //! | `stamps`, `limits` | when and by whom revisions were written; how much users and prefixes may use |
 //! | `history`, `state_hash` | which history the state belongs to; a hash of the state |
+//! | `bump` | how far a restore or recovery raises the revision |
 //! | `backup` | what the cluster remembers of its continuous backup |
 //! | `store`, `store_lock`, `flush`, `cache`, `recent_reads`, `open` | the state in memory, its way to disk and back |
 //! | `backend`, `schema` | the interface to the database, and its buckets |
@@ -49,6 +50,7 @@ mod apply;
 pub mod auth;
 pub mod backend;
 pub mod backup;
+pub mod bump;
 mod cache;
 pub mod check;
 pub mod cluster;

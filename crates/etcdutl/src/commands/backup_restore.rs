@@ -11,7 +11,7 @@ use retcd_go_format::{duration, time};
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
 use super::restore::{
-    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, begin, bumped,
+    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, begin, bump,
     cluster_at, complete,
 };
 use crate::{keys, log, progress};
@@ -186,13 +186,14 @@ impl UsedRevisions {
     /// The first revision of a cluster that is restored from `revision`, if that is raised. All
     /// its hosts must get the same one, although the backup may grow between their restores.
     fn next(&self, invocation: &Invocation, revision: i64, cluster: &NewCluster) -> Option<i64> {
-        let step = Some(invocation.flags.uint(BUMP.name)).filter(|bump| *bump > 0)?;
+        let bump = bump(invocation, cluster)?;
         let newest = self.newest.max(revision);
         if cluster.members.len() == 1 {
-            return bumped(invocation, newest);
+            return Some(bump.above(newest));
         }
+        let step = bump.above(0).unsigned_abs();
         let ahead = newest.abs_diff(revision).div_ceil(step).saturating_mul(step);
-        bumped(invocation, revision.saturating_add_unsigned(ahead))
+        Some(bump.above(revision.saturating_add_unsigned(ahead)))
     }
 
     /// The first revision of the other members, if they run already and this one has not started.
@@ -206,7 +207,8 @@ impl UsedRevisions {
         let flags = &invocation.flags;
         let newest = self.manifests.iter().rfind(|(history, _)| history.cluster_id == cluster.id);
         let waiting = newest.filter(|(_, it)| it.unstarted.contains(&cluster.own));
-        let Some((history, manifest)) = waiting.filter(|_| flags.uint(BUMP.name) > 0) else {
+        let Some((history, manifest)) = waiting.filter(|_| bump(invocation, cluster).is_some())
+        else {
             return Ok(None);
         };
         log::info("checking whether the other members run", &[("cluster", &history.to_string())]);

@@ -9,11 +9,10 @@ use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::KeyId;
 
 use super::migrate::parse_version;
+use super::restore::ACCEPT_LOSS;
 use crate::file::{lock_member, require_exists};
 use crate::unfinished::NewMember;
 use crate::{keys, log, progress};
-
-const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 pub(super) const COMMAND: Command = Command {
     short: "Converts a retcd data directory to etcd's format",
@@ -29,8 +28,9 @@ pub(super) const COMMAND: Command = Command {
         ),
         Flag::int(
             "quota-backend-bytes",
-            "backend quota of the target etcd, negative for none; a migrated member defaults to the one it came with",
+            "backend quota of the target etcd, negative for none; defaults to the one that a migrated member came with, or else to the member's own",
         ),
+        ACCEPT_LOSS,
     ],
     ..Command::new("export", EXTRA, Action::Run(run))
 };
@@ -73,13 +73,6 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     log::info("exported", &[("data-dir", data_dir), ("output-dir", output_dir)]);
     let warn = |message: &str| log::warn(message, &[("output-dir", output_dir)]);
     exported.ignored.iter().for_each(|obstacle| warn(&consequence(obstacle)));
-    if exported.etcd.quota_backend_bytes.is_none() && exported.database_bytes > DEFAULT_QUOTA_BYTES
-    {
-        log::warn(
-            "the database exceeds etcd's default quota; start etcd with a larger --quota-backend-bytes",
-            &[("database-bytes", &exported.database_bytes.to_string())],
-        );
-    }
     if !is_in_place && !flags.text("wal-dir").is_empty() {
         warn("the exported WAL is in member/wal; move it to etcd's --wal-dir, or drop that flag");
     }
@@ -107,6 +100,7 @@ fn target(invocation: &Invocation) -> Result<Target, Failure> {
     Ok(Target {
         version: flags.is_changed("target-version").then_some(version),
         quota_bytes: (quota != 0).then(|| u64::try_from(quota).unwrap_or(u64::MAX)),
+        accepts_loss: flags.bool(ACCEPT_LOSS.name),
     })
 }
 

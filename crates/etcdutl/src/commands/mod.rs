@@ -4,6 +4,7 @@ mod backup;
 mod backup_restore;
 mod backup_verify;
 mod check;
+mod database_file;
 mod defrag;
 mod export;
 mod hashkv;

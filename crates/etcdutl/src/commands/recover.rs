@@ -10,8 +10,8 @@ use retcd_state_machine::cluster::Member;
 use retcd_storage::data_dir::Layout;
 
 use super::restore::{
-    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, begin, bumped,
-    cluster_at, complete,
+    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, begin, bump,
+    cluster_at, complete, note_fixed_bump,
 };
 use crate::file::{lock_member, path_of, require_exists};
 use crate::{keys, log, progress};
@@ -94,7 +94,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if invocation.flags.bool(FENCE.name) {
         cluster.fenced_cluster = Some(cluster_to_fence(&remains, &members, &cluster)?);
     }
-    let bumped = bumped(invocation, revision);
+    let bump = bump(invocation, &cluster);
+    note_fixed_bump(bump, revision);
+    let bumped = bump.map(|bump| bump.above(revision));
     let (new_revision, id) = complete(member, backend, &cluster, bumped, &keys)?;
     let own = cluster.members.iter().find(|member| member.id == cluster.own);
     log::info(
@@ -219,7 +221,11 @@ fn describe(name: &str, remains: &Remains) -> String {
 }
 
 /// What damage has cost, beyond what only the lost members had.
-fn describe_loss(way: &Way<'_>, remains: &[Remains], recovered: &Recovered) -> Option<String> {
+pub(super) fn describe_loss(
+    way: &Way<'_>,
+    remains: &[Remains],
+    recovered: &Recovered,
+) -> Option<String> {
     let writes = format!("the writes after entry {}", way.end.1);
     if let Some(last) = way.unreached(remains) {
         return Some(format!(

@@ -2,18 +2,21 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use retcd_bbolt::trailer;
 use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
-use retcd_conversion::{Bump, NewCluster, restore, restore_in_place};
+use retcd_conversion::{NewCluster, restore, restore_in_place};
 use retcd_net::{InitialCluster, UrlList};
+use retcd_state_machine::bump::Bump;
 use retcd_state_machine::cluster::{Member, cluster_id, first_members};
 use retcd_state_machine::history::HistoryRecord;
 use retcd_storage::backend::LmdbBackend;
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 
+use super::database_file;
 use crate::file::{LockedDatabase, path_of};
 use crate::unfinished::NewMember;
 use crate::{keys, log, progress};
@@ -34,11 +37,15 @@ pub(super) const SKIP_HASH_CHECK: Flag = Flag::bool(
     "accept a file without a hash, such as one copied from a data directory",
 );
 
-/// Of commands that do not restore a snapshot.
 pub(super) const BUMP: Flag = Flag::uint_of(
     "bump-revision",
-    "1000000000",
-    "how far to raise the revision above any that clients have seen; 0 continues at the restored revision",
+    "0",
+    "how much to increase the latest revision; 0 repeats revisions that clients may have seen (default: up to the time in microseconds for one member, 1000000000 for several)",
+);
+
+const MARK_COMPACTED: Flag = Flag::bool(
+    "mark-compacted",
+    "mark everything before the bumped revision as compacted (required with --bump-revision, implied without it)",
 );
 
 pub(super) const ACCEPT_LOSS: Flag =
@@ -56,11 +63,8 @@ pub(super) const COMMAND: Command = Command {
         NAME,
         SKIP_HASH_CHECK,
         Flag::uint_of("initial-memory-map-size", "10737418240", "accepted and ignored"),
-        Flag::uint_of("bump-revision", "0", "how much to increase the latest revision"),
-        Flag::bool(
-            "mark-compacted",
-            "mark everything before the bumped revision as compacted (required with --bump-revision)",
-        ),
+        BUMP,
+        MARK_COMPACTED,
     ],
     takes_files: true,
     ..Command::new("restore", "", Action::Run(run))
@@ -71,8 +75,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let [file] = invocation.args.as_slice() else {
         return Err(Failure::bad_args("snapshot restore requires exactly one argument"));
     };
-    let bump = Some(flags.uint("bump-revision")).filter(|bump| *bump > 0).map(Bump::By);
-    if bump.is_some() != flags.bool("mark-compacted") {
+    let is_bumped = !flags.is_changed(BUMP.name) || flags.uint(BUMP.name) > 0;
+    let has_bump_flags = flags.is_changed(BUMP.name) || flags.is_changed(MARK_COMPACTED.name);
+    if has_bump_flags && is_bumped != flags.bool(MARK_COMPACTED.name) {
         return Err(Failure::bad_args("--mark-compacted required if --revision-bump > 0"));
     }
     let token = flags.text(TOKEN.name);
@@ -92,13 +97,22 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     log::info("restoring snapshot", &fields);
     check_hash(&path, flags.bool(SKIP_HASH_CHECK.name)).map_err(|error| Failure::error(&error))?;
     let snapshot = LockedDatabase::open(&path, invocation, &keys)?;
-    let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
-    // Compression may make the database smaller than the snapshot.
-    let written = Progress::new("restore", Unit::Bytes, size.in_use_bytes).with_upper_bound();
-    let ticker = progress::of_directory(written, &member.staging().snap_dir());
-    let history = restore(&*snapshot.backend, member.staging(), &new_cluster, bump, &keys)
-        .map_err(|error| Failure::error(&error))?;
-    drop(ticker);
+    let bump = bump(invocation, &new_cluster);
+    let history = if let Some(wal_dir) = database_file::newer_log(&path, &snapshot, &keys)? {
+        // The lock stays.
+        drop(snapshot.backend);
+        let recovered = database_file::replay(&path, &wal_dir, &member, &new_cluster, &keys)?;
+        let bumped = bump.map(|bump| bump.above(recovered.revision));
+        restore_in_place(recovered.backend, member.staging(), &new_cluster, bumped, &keys)
+    } else {
+        let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
+        // Compression may make the database smaller than the snapshot.
+        let written = Progress::new("restore", Unit::Bytes, size.in_use_bytes).with_upper_bound();
+        let _ticker = progress::of_directory(written, &member.staging().snap_dir());
+        restore(&*snapshot.backend, member.staging(), &new_cluster, bump, &keys)
+    };
+    let history = history.map_err(|error| Failure::error(&error))?;
+    note_fixed_bump(bump, history.fork().map_or(0, |fork| fork.revision));
     member.commit()?;
     for member in &new_cluster.members {
         log::info(
@@ -111,7 +125,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         );
     }
     let id = id_text(&history);
-    log::info("restored snapshot", &[&fields[..], &[("history-id", &id)]].concat());
+    let revision = history.start_revision().unwrap_or_default().to_string();
+    let result = [("new-revision", revision.as_str()), ("history-id", id.as_str())];
+    log::info("restored snapshot", &[&fields[..], &result].concat());
     Ok(())
 }
 
@@ -154,10 +170,26 @@ pub(super) fn cluster_at(
     new_cluster(invocation, &token, former)
 }
 
-/// The first revision of the new cluster, if `--bump-revision` raises it above `newest`.
-pub(super) fn bumped(invocation: &Invocation, newest: i64) -> Option<i64> {
-    let bump = invocation.flags.uint(BUMP.name);
-    (bump > 0).then(|| newest.saturating_add_unsigned(bump))
+/// How the revision of a new cluster is raised. Several members must get the same one.
+pub(super) fn bump(invocation: &Invocation, cluster: &NewCluster) -> Option<Bump> {
+    if invocation.flags.is_changed(BUMP.name) {
+        Some(invocation.flags.uint(BUMP.name)).filter(|step| *step > 0).map(Bump::by)
+    } else if cluster.members.len() == 1 {
+        Some(Bump::to_time(UNIX_EPOCH.elapsed().unwrap_or_default()))
+    } else {
+        Some(Bump::by(Bump::DEFAULT_STEP))
+    }
+}
+
+/// Says so if a repetition of this command would give the same revisions.
+pub(super) fn note_fixed_bump(bump: Option<Bump>, revision: i64) {
+    if bump.is_some_and(|bump| bump.is_fixed_at(revision)) {
+        log::info(
+            "the revision is raised by a fixed step. If clients have used an earlier attempt, \
+             repeat this one with a --bump-revision that goes beyond the revisions of that attempt",
+            &[],
+        );
+    }
 }
 
 /// Completes the data directory that has a replayed database. Returns its first revision and its

@@ -40,7 +40,7 @@ const CHECKS: u32 = 2;
 /// The same for a certificate and a key that do not match, since a renewal replaces them in turn.
 const MISMATCH_CHECKS: u32 = 4;
 
-const FORCES_NEW_CLUSTER: &str = "a restart of this member would remove all other members, because \
+const FORCES_NEW_CLUSTER: &str = "a restart of this member would fail or remove all other members, because \
                                   it has --force-new-cluster; remove that setting before any restart";
 
 /// The result of the last check.

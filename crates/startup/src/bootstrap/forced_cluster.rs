@@ -1,40 +1,79 @@
 //! Restart with `--force-new-cluster`: this member becomes the only one.
+//!
+//! As in `etcdutl recover`, the whole log counts, since a lost member may have acknowledged any
+//! entry, and the revision is raised. [`checks`] has the refusals.
 
-use std::collections::BTreeSet;
+mod checks;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use prost::Message;
 use retcd_api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use retcd_consensus::InitialState;
 use retcd_state_machine::backend::Failure;
+use retcd_state_machine::bump::Bump;
 use retcd_state_machine::cluster::Member;
 use retcd_storage::encryption::Keys;
 use retcd_storage::wal::{EntryRef, Wal};
 
+pub(super) use self::checks::{ForcedStart, record_force};
 use super::error::Error;
 
 /// The database state that [`force_new_cluster`] needs.
 pub(super) struct Database {
     applied: u64,
-    members: Vec<u64>,
+    members: Vec<Member>,
 }
 
 impl Database {
     pub(super) fn read(path: &Path, keys: &Keys) -> Result<Self, Failure> {
         let applied = retcd_conversion::applied_index_of(path, keys)?;
-        Ok(Database { applied, members: retcd_conversion::member_ids_of(path, keys)? })
+        Ok(Database { applied, members: retcd_conversion::members_of(path, keys)? })
+    }
+
+    /// The other members at the end of the log. The database may list some that the log does not
+    /// know, and the log may have changes that were refused.
+    pub(super) fn other_members(&self, initial: &InitialState, own: u64) -> Vec<Member> {
+        let mut members: BTreeMap<_, _> =
+            self.members.iter().map(|it| (it.id, it.clone())).collect();
+        let later = initial.entries.iter().filter(|entry| entry.index > self.applied);
+        for change in later.filter_map(conf_change) {
+            let id = change.node_id;
+            if is_removal(&change) {
+                members.remove(&id);
+            } else if let Ok(member) = serde_json::from_slice::<Member>(&change.context) {
+                let known = members.entry(id).or_insert_with(|| Member { id, ..member.clone() });
+                // A promotion has no URLs.
+                if !member.peer_urls.is_empty() {
+                    known.peer_urls = member.peer_urls;
+                }
+            }
+        }
+        let logged = initial.logged_conf_state(u64::MAX).unwrap_or_default();
+        for (ids, is_learner) in [(logged.voters, false), (logged.learners, true)] {
+            for id in ids {
+                members
+                    .entry(id)
+                    .or_insert_with(|| Member { id, ..Member::default() })
+                    .is_learner = is_learner;
+            }
+        }
+        members.remove(&own);
+        members.into_values().collect()
     }
 }
 
-/// Makes this member the only one: drops uncommitted entries, and adds committed removals of all others.
+/// Makes this member the only one: commits its whole log, the `bump`, and the removal of all others.
 ///
-/// Entries that the database has applied are committed, even if the log's commit index, which is written without a sync, is
-/// lower. The database may list members that the log does not know.
+/// Entries that the database has applied are committed, even if the log's commit index, which is
+/// written without a sync, is lower.
 pub(super) fn force_new_cluster(
     wal: &mut Wal,
     initial: &mut InitialState,
     own: u64,
     database: &Database,
+    bump: Option<Bump>,
 ) -> Result<(), Error> {
     let commit = initial.hard_state.commit.max(database.applied);
     let last = initial.entries.last().map_or(initial.snapshot_index, |entry| entry.index);
@@ -46,19 +85,23 @@ pub(super) fn force_new_cluster(
         );
         return Err(Error::DatabaseAhead { commit, last });
     }
-    let before = initial.entries.len();
-    initial.entries.retain(|entry| entry.index <= commit);
     tracing::info!(
-        discarded = before - initial.entries.len(),
+        uncommitted = last - commit,
         commit_index = commit,
-        "discarding uncommitted WAL entries and removing all other members"
+        raises_revision = bump.is_some(),
+        "committing all WAL entries and removing all other members"
     );
-    let mut changes = Vec::new();
-    let conf_state = initial.logged_conf_state(commit).unwrap_or_default();
-    let is_other = |id: &u64| *id != own;
-    let known = conf_state.voters.iter().chain(&conf_state.learners).chain(&database.members);
-    let others: BTreeSet<u64> = known.copied().filter(is_other).collect();
-    if !conf_state.voters.contains(&own) {
+    // A proposal to remove this member would leave none.
+    let mut first_changed = initial.entries.len();
+    for (at, entry) in initial.entries.iter_mut().enumerate().filter(|(_, it)| it.index > commit) {
+        if conf_change(entry).is_some_and(|it| is_removal(&it) && it.node_id == own) {
+            *entry = Entry { term: entry.term, index: entry.index, ..Entry::default() };
+            first_changed = first_changed.min(at);
+        }
+    }
+    let mut changes = Vec::from_iter(bump.map(Bump::to_conf_change));
+    // A promotion in the uncommitted entries may be refused.
+    if !initial.logged_conf_state(commit).unwrap_or_default().voters.contains(&own) {
         let learner = Member { id: own, ..Member::default() };
         changes.push(ConfChange {
             r#type: ConfChangeType::ConfChangeAddNode.into(),
@@ -67,24 +110,37 @@ pub(super) fn force_new_cluster(
             id: 0,
         });
     }
+    // So may a removal, and repeating one does no harm.
+    let mut others = BTreeSet::from_iter(database.members.iter().map(|member| member.id));
+    others.extend(database.other_members(initial, own).iter().map(|member| member.id));
+    others.remove(&own);
     changes.extend(others.into_iter().map(|node_id| ConfChange {
         r#type: ConfChangeType::ConfChangeRemoveNode.into(),
         node_id,
         ..ConfChange::default()
     }));
-    let term = initial.hard_state.term;
-    let entries = changes.iter().zip(commit + 1..).map(|(change, index)| Entry {
+    // A torn write may have entries of a term without its hard state.
+    let term = initial.entries.last().map_or(0, |it| it.term).max(initial.hard_state.term);
+    initial.entries.extend(changes.iter().zip(last + 1..).map(|(change, index)| Entry {
         term,
         index,
         r#type: EntryType::EntryConfChange.into(),
         data: change.encode_to_vec().into(),
-    });
-    let entries: Vec<Entry> = entries.collect();
-    initial.hard_state.commit = entries.last().map_or(commit, |entry| entry.index);
-    wal.append(Some(&initial.hard_state), entries.iter().map(EntryRef::from))?;
+    }));
+    (initial.hard_state.term, initial.hard_state.commit) = (term, last + changes.len() as u64);
+    let written = initial.entries[first_changed..].iter().map(EntryRef::from);
+    wal.append(Some(&initial.hard_state), written)?;
     wal.flush(true)?;
-    initial.entries.extend(entries);
     Ok(())
+}
+
+fn conf_change(entry: &Entry) -> Option<ConfChange> {
+    let is_change = entry.r#type() == EntryType::EntryConfChange;
+    is_change.then(|| ConfChange::decode(entry.data.clone()).ok())?
+}
+
+fn is_removal(change: &ConfChange) -> bool {
+    change.r#type() == ConfChangeType::ConfChangeRemoveNode
 }
 
 #[cfg(test)]
@@ -92,46 +148,52 @@ mod tests {
     use std::sync::Arc;
 
     use retcd_api::raftpb::{ConfState, HardState};
+    use retcd_api::walpb::Snapshot;
     use retcd_storage::fs::RealFs;
     use retcd_storage::wal;
 
     use super::*;
 
-    /// The log of member 1 of three, with entries up to index 5, of which it knows 3 to be committed.
+    fn database(applied: u64) -> Database {
+        Database { applied, members: [1, 2, 7].map(|id| Member { id, ..Member::default() }).into() }
+    }
+
+    /// The log of member 1 of three, with entries up to index 5, of which it knows 3 to be
+    /// committed. Entry 4 proposes its removal, unless the database has applied that entry.
     fn forced(applied: u64) -> Result<InitialState, Error> {
         let dir = tempfile::tempdir().unwrap();
         let mut wal = Wal::create(Arc::new(RealFs), dir.path(), &[], wal::Options::default())?;
-        let entry = |index| Entry { index, term: 1, ..Entry::default() };
+        let entry = |index| Entry { index, term: 1, data: "put".into(), ..Entry::default() };
         let mut initial = InitialState {
             hard_state: HardState { term: 1, vote: 1, commit: 3 },
             conf_state: ConfState { voters: vec![1, 2, 3], ..ConfState::default() },
             entries: (1..=5).map(entry).collect(),
             ..InitialState::default()
         };
+        if applied < 4 {
+            let r#type = ConfChangeType::ConfChangeRemoveNode.into();
+            let removal = ConfChange { r#type, node_id: 1, ..ConfChange::default() };
+            initial.entries[3].set_type(EntryType::EntryConfChange);
+            initial.entries[3].data = removal.encode_to_vec().into();
+        }
         wal.append(Some(&initial.hard_state), initial.entries.iter().map(EntryRef::from))?;
-        force_new_cluster(
-            &mut wal,
-            &mut initial,
-            1,
-            &Database { applied, members: vec![1, 2, 7] },
-        )?;
+        force_new_cluster(&mut wal, &mut initial, 1, &database(applied), None)?;
+        let stored = wal::read(&RealFs, dir.path(), &Snapshot::default(), &Keys::default())?;
+        assert_eq!((&stored.entries, stored.hard_state), (&initial.entries, initial.hard_state));
         Ok(initial)
     }
 
     #[test]
-    fn removals_follow_the_applied_index() {
-        for (applied, first_removal) in [(0, 4), (3, 4), (5, 6)] {
+    fn removals_follow_the_whole_log() {
+        for applied in [0, 3, 5] {
             let initial = forced(applied).unwrap();
-            let removals: Vec<_> = initial
-                .entries
-                .iter()
-                .filter(|entry| entry.r#type() == EntryType::EntryConfChange)
-                .map(|entry| (entry.index, ConfChange::decode(entry.data.clone()).unwrap().node_id))
-                .collect();
+            let changes =
+                initial.entries.iter().filter_map(|it| Some((it.index, conf_change(it)?.node_id)));
             // Member 7 is only in the database.
-            let expected: Vec<_> = (first_removal..).zip([2, 3, 7]).collect();
-            assert_eq!(removals, expected, "{applied} applied");
-            assert_eq!(initial.hard_state.commit, first_removal + 2);
+            assert_eq!(changes.collect::<Vec<_>>(), [(6, 2), (7, 3), (8, 7)], "{applied} applied");
+            assert_eq!((&*initial.entries[4].data, initial.hard_state.commit), (&b"put"[..], 8));
+            // A crash before the next flush does not make the cluster look as if it had grown.
+            assert_eq!(database(applied).other_members(&initial, 1), []);
         }
         let error = forced(6).unwrap_err().to_string();
         assert!(error.starts_with("adjusted commit index 6 exceeds the last WAL entry index 5"));

@@ -1,11 +1,13 @@
 //! Restart of a member that has a log.
 
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use retcd_config::Config;
 use retcd_consensus::InitialState;
 use retcd_peer::Ids;
 use retcd_replica::start;
+use retcd_state_machine::bump::Bump;
 use retcd_storage::data_dir::Layout;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, Wal};
@@ -14,7 +16,7 @@ use retcd_storage_thread::applied_index;
 use super::checks::{check_pin, rule_out_old_members};
 use super::error::Error;
 use super::existing_cluster::{Joined, find_running_cluster};
-use super::forced_cluster::{Database, force_new_cluster};
+use super::forced_cluster::{Database, ForcedStart, force_new_cluster, record_force};
 use super::history::check_history;
 use super::initial_cluster::{FirstMembers, with_members};
 use super::log::{Start, ids_of};
@@ -37,6 +39,8 @@ pub(super) fn restart(
     if applied > 0 {
         check_history(layout, context.keys)?;
     }
+    let forced =
+        config.force_new_cluster.then(|| ForcedStart::begin(layout, context)).transpose()?;
     // `--force-new-cluster` needs all entries to find the members that it must remove.
     let forgotten = match applied {
         _ if config.force_new_cluster => 0,
@@ -63,9 +67,13 @@ pub(super) fn restart(
     }
     let log_bytes = replayed.data_bytes;
     let mut initial = start::initial_state(&from, replayed);
-    if config.force_new_cluster {
+    if let Some(forced) = forced {
         let database = Database::read(&layout.backend_path(), context.keys)?;
-        force_new_cluster(&mut wal, &mut initial, ids.member, &database)?;
+        let others = database.other_members(&initial, ids.member);
+        let may_lag = forced.check(ids, &others, config, context)?;
+        let bump = may_lag.then(|| Bump::to_time(UNIX_EPOCH.elapsed().unwrap_or_default()));
+        force_new_cluster(&mut wal, &mut initial, ids.member, &database, bump)?;
+        record_force(layout)?;
     }
     let peers = Vec::new();
     Ok(Start { ids, wal, initial, snapshot: from, log_bytes, is_new: false, peers })

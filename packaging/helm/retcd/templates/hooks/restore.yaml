@@ -50,8 +50,6 @@ spec:
             - snapshot
             - restore
             - {{ quote $source }}
-            - --bump-revision=1000000000
-            - --mark-compacted
             {{- else }}
             - restore
             - {{ printf "--from=%s" $source | quote }}

@@ -281,7 +281,7 @@ async fn a_member_restored_from_another_snapshot_has_another_hash() {
             std::fs::remove_dir_all(cluster.data_dir(slot)).unwrap();
             let mut restore = Command::new(programs[slot].with_file_name("etcdutl"));
             restore
-                .args(["snapshot", "restore"])
+                .args(["snapshot", "restore", "--bump-revision=0"])
                 .arg(snapshot)
                 .arg("--data-dir")
                 .arg(cluster.data_dir(slot));
@@ -311,10 +311,14 @@ async fn a_member_that_was_forced_into_its_own_cluster_has_another_member_list()
     let mut cluster = Cluster::start(Plan::new(3)).await;
     let tool = etcdctl(&cluster.endpoint(0));
     healthy(&tool, "");
-    cluster.stop(2).await;
+    // The flag is refused beside a quorum.
+    for slot in 0..3 {
+        cluster.stop(slot).await;
+    }
     let (mut flags, peer_port) = (cluster.flags(2), Port::reserve());
     flags.set_peer_url(&peer_port.url());
     let _forced = start_server(flags.command(&server_binary()).arg("--force-new-cluster"));
+    (0..2).for_each(|slot| cluster.start_again(slot));
     Report::until(&tool, "", |report| report.blames("member-list-mismatch", cluster.id(2)));
 }
 

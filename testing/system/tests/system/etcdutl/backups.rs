@@ -58,6 +58,12 @@ impl Site {
     }
 }
 
+/// The revision at which a restored member begins, from the log of the restore.
+fn first_revision(log: &str) -> i64 {
+    let (_, rest) = log.split_once(r#""new-revision": ""#).unwrap();
+    rest.split('"').next().unwrap().parse().unwrap()
+}
+
 fn put(member: &Member, keys: &[&str]) {
     for key in keys {
         Tool::new(&binary("etcdctl"), &member.endpoint()).expect(&["put", key, "value"]);
@@ -93,7 +99,8 @@ async fn a_first_attempt_does_not_hide_the_newer_state() {
     drop(member);
     let (first, text) = site.start(Some("--to-revision 2"));
     assert!(text.contains("restorable up to revision 4 of 20"), "{text}");
-    site.wait_for_revision(1_000_000_004).await;
+    let start = first_revision(&text);
+    site.wait_for_revision(start).await;
     let shows_both = |text: &str, keys: &str| {
         let ends = text.lines().filter(|line| line.contains("--from 'backup' --cluster"));
         let ends: Vec<_> = ends.collect();
@@ -106,10 +113,11 @@ async fn a_first_attempt_does_not_hide_the_newer_state() {
     assert!(site.run("restore --from backup --data-dir explicit --to-revision 3").0);
 
     put(&first, &["d"]);
-    site.wait_for_revision(1_000_000_005).await;
+    site.wait_for_revision(start + 1).await;
     let (succeeds, text) = site.run("restore --from backup --data-dir second");
     assert!(succeeds, "{text}");
     shows_both(&text, "2 keys");
+    assert!(first_revision(&text) > start + 1, "{text}");
 }
 
 #[tokio::test]
@@ -127,11 +135,13 @@ async fn an_expired_deletion_is_not_replaced_by_one_of_an_earlier_history() {
     drop(parent);
     let histories = || site.path("backup").read_dir().unwrap().map(|it| it.unwrap().path());
     let earlier: Vec<PathBuf> = histories().collect();
-    let (mut child, _) = site.start(Some(""));
-    site.wait_for_revision(1_000_000_003).await;
+    let (mut child, text) = site.start(Some(""));
+    let start = first_revision(&text);
+    site.wait_for_revision(start).await;
     assert!(site.run("restore --from backup --before-delete k --data-dir old").0);
 
-    for line in ["put k new", "del k", "put other x", "compact 1000000006 --physical"] {
+    for line in ["put k new", "del k", "put other x", &format!("compact {} --physical", start + 3)]
+    {
         etcdctl(&child, line);
     }
     // The log that has the deletion is gone, as after the retention period.
@@ -141,7 +151,7 @@ async fn an_expired_deletion_is_not_replaced_by_one_of_an_earlier_history() {
         .for_each(|it| std::fs::remove_dir_all(it).unwrap());
     child.crash_and_restart();
     put(&child, &["last"]);
-    site.wait_for_revision(1_000_000_007).await;
+    site.wait_for_revision(start + 4).await;
     let (succeeds, text) = site.run("restore --from backup --before-delete k --data-dir new");
     assert!(!succeeds && text.contains("no deletion of k"), "{text}");
 }

@@ -22,7 +22,7 @@ fn version_is_that_of_etcd() {
 
 #[test]
 fn wrong_usage_fails_with_etcds_messages() {
-    let cases: [(&[&str], i32, &str); 16] = [
+    let cases: [(&[&str], i32, &str); 17] = [
         (&["backup", "verfy", "d"], 1, "unknown command \"verfy\" for \"etcdutl backup\"\n"),
         (&["backup", "--", "verify", "d"], 1, "a subcommand is required\nUsage:\n"),
         (&["frobnicate"], 1, "unknown command \"frobnicate\" for \"etcdutl\"\n"),
@@ -40,6 +40,11 @@ fn wrong_usage_fails_with_etcds_messages() {
         (&["snapshot", "restore"], 128, "snapshot restore requires exactly one argument\n"),
         (
             &["snapshot", "restore", "f", "--bump-revision", "1"],
+            128,
+            "--mark-compacted required if --revision-bump > 0\n",
+        ),
+        (
+            &["snapshot", "restore", "f", "--mark-compacted=false"],
             128,
             "--mark-compacted required if --revision-bump > 0\n",
         ),

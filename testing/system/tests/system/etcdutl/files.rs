@@ -246,7 +246,7 @@ fn restore_snapshot(root: &TempDir, file: &str, flags: &[&str]) -> (PathBuf, Str
 #[test]
 fn a_snapshot_is_restored_with_its_keys() {
     let (root, file) = snapshot();
-    let (dir, db) = restore_snapshot(&root, &file, &[]);
+    let (dir, db) = restore_snapshot(&root, &file, &["--bump-revision=0"]);
     assert_eq!(expect(&["hashkv", &db]), expect(&["hashkv", &file]));
     let status = expect(&["snapshot", "status", &db, "-w", "fields"]);
     for line in ["\"Revision\" : 7", "\"Keys\" : 3", "\"Version\" : 3.7.0"] {
@@ -277,6 +277,61 @@ fn restore_can_bump_the_revision() {
         expect_failure(&["hashkv", &db, "--rev", "1006"]),
         "mvcc: required revision has been compacted"
     );
+}
+
+/// The revision of a database, which must also be its compact revision.
+fn bumped_revision(db: &str) -> i64 {
+    let hash = expect(&["hashkv", db]);
+    let revisions: Vec<i64> = hash.trim().split(", ").map(|it| it.parse().unwrap()).collect();
+    assert_eq!(revisions[1], revisions[2], "the past is compacted");
+    revisions[1]
+}
+
+#[test]
+fn each_attempt_of_a_single_member_begins_above_the_last_one() {
+    let (root, file) = snapshot();
+    let (old, db) = restore_snapshot(&root, &file, &[]);
+    let mut seen = bumped_revision(&db);
+    let (restore, recover) = (["snapshot", "restore", &file], ["recover", old.to_str().unwrap()]);
+    for command in [&restore[..], &recover, &recover, &restore] {
+        let new = TempDir::new().unwrap();
+        expect(&[command, &["--data-dir", new.path().to_str().unwrap()]].concat());
+        let revision = bumped_revision(&format!("{}/member/snap/db", new.path().display()));
+        assert!(
+            seen + 1000 < revision && revision < 1 << 53,
+            "{command:?}: {revision} after {seen}"
+        );
+        seen = revision;
+    }
+}
+
+#[test]
+fn several_members_get_a_fixed_bump() {
+    let (root, file) = snapshot();
+    let cluster = "--initial-cluster=default=http://localhost:2380,other=http://a:1";
+    assert_eq!(bumped_revision(&restore_snapshot(&root, &file, &[cluster]).1), 1_000_000_007);
+}
+
+#[test]
+fn a_bump_stays_below_two_to_the_53rd() {
+    let (root, file) = snapshot();
+    let (dir, bump) = (root.path().join("new").display().to_string(), (1_u64 << 53).to_string());
+    let flags = ["--data-dir", &dir, "--bump-revision", &bump, "--mark-compacted"];
+    let error = expect_failure(&[&["snapshot", "restore", &file][..], &flags].concat());
+    assert!(error.contains("lower --bump-revision"), "{error}");
+}
+
+#[test]
+fn export_needs_consent_to_a_log_that_is_cut_off() {
+    let (root, file) = snapshot();
+    let (old, _) = restore_snapshot(&root, &file, &[]);
+    let segment = old.join("member/wal/0000000000000000-0000000000000000.wal");
+    let intact = std::fs::read(&segment).unwrap();
+    let end = (intact.iter().rposition(|byte| *byte != 0).unwrap() + 1).next_multiple_of(8);
+    std::fs::write(&segment, &intact[..end]).unwrap();
+    let export = ["export", "--in-place", "--data-dir", old.to_str().unwrap()];
+    assert!(expect_failure(&export).contains("--accept-data-loss"));
+    expect(&[&export[..], &["--accept-data-loss"]].concat());
 }
 
 #[test]
@@ -373,7 +428,7 @@ fn recover_fills_an_empty_directory_or_leaves_none() {
     let names = std::fs::read_dir(&new).unwrap().map(|entry| entry.unwrap().file_name());
     assert_eq!(names.collect::<Vec<_>>(), ["member"]);
     let db = new.join("member/snap/db").display().to_string();
-    assert_eq!(expect(&["hashkv", &db]).split(", ").nth(1), Some("1000000007"));
+    assert!(bumped_revision(&db) > bumped_revision(&format!("{old}/member/snap/db")));
 
     let empty = root.path().join("empty");
     std::fs::create_dir_all(&empty).unwrap();

@@ -522,7 +522,7 @@ async fn force_new_cluster_keeps_all_data_but_not_the_other_members() {
     assert_eq!((found.count, &*found.kvs[0].value), (1, &b"value"[..]));
     let after = found.header.unwrap();
     assert_eq!((after.cluster_id, after.member_id), (header.cluster_id, header.member_id));
-    assert_eq!(after.revision, found.kvs[0].mod_revision, "nothing was written since");
+    assert!(after.revision > found.kvs[0].mod_revision + 1_000_000_000, "the revision is raised");
     clients.put("key", "again").await.unwrap();
 
     // The next start does not need the flag.

@@ -20,6 +20,7 @@ mod etcd_quota;
 mod etcdctl_commands;
 mod exclusive_dir;
 mod flags;
+mod forced_clusters;
 mod full_disk;
 mod gateway;
 mod gateway_http;
