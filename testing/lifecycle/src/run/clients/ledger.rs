@@ -39,6 +39,11 @@ impl Ledger {
         self.lock().len()
     }
 
+    /// The highest revision of any write; 0 without one.
+    pub(in crate::run) fn newest_revision(&self) -> i64 {
+        self.lock().iter().map(|write| write.revision).max().unwrap_or(0)
+    }
+
     pub(super) fn add(&self, key: String, value: &[u8], revision: i64) {
         self.lock().push(Write { key, value_hash: hash(value), revision, is_deleted: false });
     }

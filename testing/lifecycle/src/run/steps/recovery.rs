@@ -1,13 +1,17 @@
 //! Recovery, as in `docs/operate/recovery.md`: replacing failed members, `etcdutl recover`, and restores.
 
+use std::sync::LazyLock;
 use std::time::Duration;
+
+use retcd_client::Get;
 
 use super::faults::flip_bits;
 use super::teardown::identity_flags;
 use crate::mount::Mount;
+use crate::programs;
 use crate::run::host::{Bootstrap, Damage, Host, State, remove_dir};
 use crate::run::monitor::http_get;
-use crate::run::stop::{Finding, Outcome, Stop, require, unmet};
+use crate::run::stop::{Finding, Outcome, Stop, require, unmet, violated};
 use crate::run::{PATIENCE, Run, require_sandbox};
 use crate::story::{Admission, Choice, Condition, File, Kind, Picks, Program, Source, Target};
 
@@ -18,6 +22,12 @@ const BACKUP_TIME: Duration = Duration::from_secs(3);
 /// Enough for one of them to hit data that is in use.
 const DAMAGED_BITS: usize = 32;
 pub(super) const ACCEPT_LOSS: &str = "--accept-data-loss";
+pub(super) const BUMP_FLAGS: [&str; 2] = ["--bump-revision=1000000000", "--mark-compacted"];
+
+/// Whether the programs under test raise the revision of a snapshot without flags. That came with
+/// this flag.
+pub(super) static BUMPS_BY_DEFAULT: LazyLock<bool> =
+    LazyLock::new(|| programs::has_flag(&["export"], ACCEPT_LOSS));
 
 /// A command that makes the data directory of a new cluster.
 struct Rebuild {
@@ -150,8 +160,8 @@ impl Run {
             self.restore_damaged_copy(&file).await?;
         }
         let mut args = words(&["snapshot", "restore", &file]);
-        if !matches!(program, Program::Etcd34 | Program::Etcd35) {
-            args.extend(words(&["--bump-revision=1000000000", "--mark-compacted"]));
+        if can_bump(program) && !(program == Program::Current && *BUMPS_BY_DEFAULT) {
+            args.extend(words(&BUMP_FLAGS));
         }
         // As in etcd, a snapshot has only the keys of the v3 API.
         self.expected.has_v2_keys = false;
@@ -332,7 +342,7 @@ impl Run {
             self.lineage.blur();
         }
         let (mut required, mut said) = (rebuild.required, String::new());
-        let members = self.initial_cluster(&first);
+        let (members, seen) = (self.initial_cluster(&first), self.ledger.newest_revision());
         for &slot in &first {
             if let Some(file) = rebuild.snapshot() {
                 self.hosts[slot].predicted_refusals = Some(self.predict(slot, Some(file)).await?);
@@ -384,9 +394,29 @@ impl Run {
             said.lines().skip_while(|it| !it.contains("furthest")).collect::<Vec<_>>().join(" ")
         );
         self.accept_loss(first[0], required).await.map_err(|stop| with_detail(stop, &said))?;
+        if can_bump(rebuild.program) {
+            self.expect_new_revisions(first[0], seen).await?;
+        }
         let others: Vec<_> = all.into_iter().filter(|slot| !first.contains(slot)).collect();
         let result = self.readmit(&others).await;
         result.map_err(|stop| with_detail(stop, &format!("the cluster was made onto={onto}")))
+    }
+
+    /// Requires that a restored member neither repeats nor serves the revisions up to `seen`.
+    pub(super) async fn expect_new_revisions(&mut self, slot: usize, seen: i64) -> Outcome {
+        let revision = self.until(PATIENCE, async |run| run.revision_at(slot).await).await?;
+        if revision <= seen {
+            let detail = format!("clients have seen {seen}, and it continues at {revision}");
+            return Err(violated("a restored cluster repeats revisions", detail));
+        }
+        self.until(PATIENCE, async |run| {
+            match run.hosts[slot].client.range(Get::key("key").at(seen.max(1))).await {
+                Ok(_) => Err(violated("a restored cluster serves a revision of the old one", seen)),
+                Err(error) if error.to_string().contains("compacted") => Ok(()),
+                Err(error) => Err(unmet("a read of an old revision fails", error)),
+            }
+        })
+        .await
     }
 
     async fn accept_loss(&mut self, slot: usize, required: usize) -> Outcome {
@@ -402,6 +432,10 @@ impl Run {
         }
         Ok(())
     }
+}
+
+fn can_bump(program: Program) -> bool {
+    !matches!(program, Program::Etcd34 | Program::Etcd35)
 }
 
 pub(super) fn words(words: &[&str]) -> Vec<String> {

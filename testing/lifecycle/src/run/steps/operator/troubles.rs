@@ -280,6 +280,7 @@ impl Run {
         if keeps_data {
             // A member that reaches this host learns that it was removed, and exits.
             self.set_force_flag(slot);
+            self.confirm_force(slot);
             self.cut_off(slot);
             self.update_links();
         } else {

@@ -13,7 +13,7 @@ use super::disks::copy_dir;
 use super::outsiders::ANOTHER_HISTORY;
 use super::timeline::{Checkpoint, Goal};
 use crate::run::host::{Affiliation, Bootstrap, Host, State, remove_dir};
-use crate::run::steps::recovery::words;
+use crate::run::steps::recovery::{BUMP_FLAGS, BUMPS_BY_DEFAULT, words};
 use crate::run::stop::{Answer, Outcome, require, unmet};
 use crate::run::{PATIENCE, Run};
 use crate::story::{Choice, Kind, Mishap, Pick, Point, Program, Source};
@@ -42,6 +42,7 @@ impl Run {
         require(!is_retry || (from, to) == (Source::Backup, Point::Newest), "the newest backup")?;
         self.cover(Choice::Rewind);
         let (goal, mut args) = Box::pin(self.prepare_source(from, to, with)).await?;
+        let mut seen = self.until(PATIENCE, async |run| run.revision_at(odd).await).await?;
 
         let (old_id, had_history) = (*self.cluster_id.borrow(), self.expected.has_history);
         let all = self.dissolve(Program::Current);
@@ -57,7 +58,7 @@ impl Run {
             self.run_wrong_cluster(odd, None).await?;
         } else if is_retry {
             self.cover(Choice::FirstAttempt);
-            self.run_wrong_cluster(odd, Some(&goal.checkpoint)).await?;
+            seen = seen.max(self.run_wrong_cluster(odd, Some(&goal.checkpoint)).await?);
         }
         let first: Vec<_> =
             voters.iter().copied().filter(|slot| !is_late || *slot != odd).collect();
@@ -82,6 +83,7 @@ impl Run {
         self.start_restored(&first, &voters);
         let mut expected = goal.checkpoint.contents;
         self.expect_everywhere(&expected, WRONG_STATE).await?;
+        self.expect_new_revisions(first[0], seen).await?;
         if with == Mishap::Nospace {
             self.await_disarming(odd).await?;
         }
@@ -143,8 +145,8 @@ impl Run {
     async fn snapshot_args(&mut self) -> Outcome<Vec<String>> {
         self.lineage.blur();
         let mut args = words(&["snapshot", "restore", &self.save_snapshot().await?]);
-        if self.rng.chance(50) {
-            args.extend(words(&["--bump-revision=1000000000", "--mark-compacted"]));
+        if self.rng.chance(50) || !*BUMPS_BY_DEFAULT {
+            args.extend(words(&BUMP_FLAGS));
         }
         Ok(args)
     }
@@ -167,8 +169,12 @@ impl Run {
     }
 
     /// Runs a cluster on an empty host, and deletes it once it has a backup. It is bootstrapped, or
-    /// restored from the revision before a checkpoint.
-    async fn run_wrong_cluster(&mut self, slot: usize, before: Option<&Checkpoint>) -> Outcome {
+    /// restored from the revision before a checkpoint. Returns its revision.
+    async fn run_wrong_cluster(
+        &mut self,
+        slot: usize,
+        before: Option<&Checkpoint>,
+    ) -> Outcome<i64> {
         let (known, bootstrap) = (self.backup_rows().await?, self.hosts[slot].bootstrap.clone());
         self.separate(slot, Affiliation::Main);
         if let Some(Checkpoint { revision, history, .. }) = before {
@@ -189,10 +195,15 @@ impl Run {
             Err(unmet("a new cluster gets no backup of its own", run.hosts[slot].complaint()))
         })
         .await?;
+        // A bootstrapped cluster lacks the tester's user.
+        let revision = match before {
+            Some(_) => self.until(PATIENCE, async |run| run.revision_at(slot).await).await?,
+            None => 1,
+        };
         self.hosts[slot].wipe();
         self.hosts[slot].bootstrap = bootstrap;
         (self.lineage, self.expected.last_fork) = (Lineage::Forked, Some(SystemTime::now()));
-        Ok(())
+        Ok(revision)
     }
 
     async fn raise_nospace(&mut self) -> Outcome<Checkpoint> {

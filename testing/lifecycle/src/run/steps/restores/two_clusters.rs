@@ -6,7 +6,7 @@ use super::KNOWS_HISTORIES;
 use super::catalog::Lineage;
 use super::contents::WRONG_STATE;
 use super::outsiders::EXPOSURE;
-use super::timeline::Goal;
+use super::timeline::{Checkpoint, Goal};
 use crate::programs;
 use crate::run::host::{Affiliation, State, remove_dir};
 use crate::run::steps::DWELL;
@@ -33,7 +33,7 @@ impl Run {
             Sibling::Backup => drop(self.restore_goal(&location, &goal, second, &[second]).await?),
             Sibling::ClonedDisk => self.clone_host(voter, second).await,
         }
-        self.start(second, State::Removed);
+        self.start_second(second).await?;
         let (expected, name) = (&goal.checkpoint.contents, self.hosts[second].name.clone());
         expected.expect(&self.contents_at(second).await?, WRONG_STATE, &name)?;
         self.lineage = Lineage::Forked;
@@ -66,6 +66,26 @@ impl Run {
         let host = &mut self.hosts[clone];
         (host.keys, host.extra_flag) = (keys, has_peers.then_some("--force-new-cluster"));
         host.write_keys();
+        self.confirm_force(clone);
+    }
+
+    /// An earlier step may have forced the host's directory already.
+    pub(in crate::run) fn confirm_force(&self, slot: usize) {
+        let path = self.hosts[slot].data_dir().join("member/confirm-force");
+        std::fs::write(path, "").expect("the data directory can be written");
+    }
+
+    /// A clone refuses `--force-new-cluster` while its original cluster answers.
+    async fn start_second(&mut self, second: usize) -> Outcome {
+        let is_forced = self.hosts[second].extra_flag.is_some();
+        let stopped = self.slots(|_| is_forced);
+        self.stop(&stopped).await?;
+        self.start(second, State::Removed);
+        self.contents_at(second).await?;
+        for &slot in &stopped {
+            self.start(slot, State::Up);
+        }
+        self.await_serving(&stopped).await
     }
 
     async fn write_to_both(&mut self, one: usize, other: usize, time: Duration) -> Outcome {
@@ -104,7 +124,7 @@ impl Run {
         require(!has_fence || programs::has_flag(&["recover"], "--fence"), "`recover --fence`")?;
         let standby = self.ensure_observer().await?;
         self.cover(Choice::FailOver);
-        let expected = self.write_round(0).await?.contents;
+        let Checkpoint { contents: expected, revision: seen, .. } = self.write_round(0).await?;
         self.stop(&[standby]).await?;
         let (place, argument) = self.set_aside(standby);
         self.separate(standby, Affiliation::Separate);
@@ -116,8 +136,10 @@ impl Run {
         self.hosts[standby].affiliation = Affiliation::Main;
         if has_fence {
             Box::pin(self.take_over_from_fenced(standby)).await?;
+            self.expect_new_revisions(standby, seen).await?;
             return self.expect_everywhere(&expected, WRONG_STATE).await;
         }
+        self.expect_new_revisions(standby, seen).await?;
         let voter = self.any_voter()?;
         self.write_to_both(voter, standby, EXPOSURE).await?;
         expected.expect(
