@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use prost::Message as _;
+use retcd_api::leasepb::Lease;
 use retcd_bbolt::{Sink, Writer};
 use retcd_state_machine::backend::{Backend, Item};
 use retcd_state_machine::schema::{Bucket, meta};
@@ -31,6 +33,7 @@ pub fn write<S: Sink>(
 ) -> Result<(), Error> {
     write_changed(state, writer, &|bucket, key| match recipient {
         Recipient::Client if is_own(bucket, key) && key != meta::LIMITS => Kept::Not,
+        Recipient::Client if bucket == Bucket::Lease => Kept::WithoutCheckpoint,
         Recipient::Client | Recipient::Member => Kept::AsItIs,
     })
 }
@@ -46,6 +49,9 @@ pub(crate) enum Kept {
     AsItIs,
     Not,
     With(Vec<u8>),
+    /// A lease gets its whole TTL again. It may be renewed after this copy, and etcd without the
+    /// gate `LeaseCheckpoint` would for ever renew it only by the remaining time.
+    WithoutCheckpoint,
 }
 
 /// As [`write()`], but without some entries or with other values.
@@ -64,6 +70,11 @@ pub(crate) fn write_changed<S: Sink>(
             outcome = match change(bucket, key) {
                 Kept::AsItIs => put(state, writer, key, value, &mut touched_bytes),
                 Kept::Not => Ok(()),
+                Kept::WithoutCheckpoint => {
+                    let whole = |lease| Lease { remaining_ttl: 0, ..lease }.encode_to_vec();
+                    let lease = Lease::decode(value).map_or_else(|_| value.to_vec(), whole);
+                    put(state, writer, key, &lease, &mut touched_bytes)
+                }
                 Kept::With(value) => put(state, writer, key, &value, &mut touched_bytes),
             };
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

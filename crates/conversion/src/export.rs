@@ -220,6 +220,7 @@ fn write_database(state: &Pinned, path: &Path, target: Version) -> Result<(), Er
     let storage_version = lowered(state.get(Bucket::Meta, meta::STORAGE_VERSION)?, target);
     write_changed(state, &mut writer, &|bucket, key| match (bucket, key) {
         (bucket, key) if is_own(bucket, key) => Kept::Not,
+        (Bucket::Lease, _) => Kept::WithoutCheckpoint,
         (Bucket::Cluster, cluster::VERSION) => version.clone().map_or(Kept::AsItIs, Kept::With),
         (Bucket::Meta, meta::STORAGE_VERSION) if target < Version::V3_6 => Kept::Not,
         (Bucket::Meta, meta::STORAGE_VERSION) => {

@@ -489,6 +489,28 @@ fn an_export_for_an_older_etcd_has_its_cluster_version() {
 }
 
 #[test]
+fn exports_and_snapshots_have_no_lease_checkpoints() {
+    let (root, layout) = our_dir();
+    let lease = |remaining_ttl| {
+        retcd_api::leasepb::Lease { id: 9, ttl: 600, remaining_ttl }.encode_to_vec()
+    };
+    let key = 9_i64.to_be_bytes().to_vec();
+    let backend = LmdbBackend::open(&layout.backend_path(), Options::default()).unwrap();
+    let changes = vec![Change { bucket: Bucket::Lease, key: key.clone(), value: Some(lease(4)) }];
+    backend.commit(&Batch { changes, ..Batch::default() }).unwrap();
+    let snapshot = root.path().join("snapshot");
+    let mut writer =
+        Writer::new(std::fs::File::create(&snapshot).unwrap(), PageSize::DEFAULT).unwrap();
+    crate::write(&backend.pin().unwrap(), &mut writer, crate::Recipient::Client).unwrap();
+    drop((writer.finish().unwrap(), backend));
+    let to = Layout::new(root.path().join("etcd"), None);
+    export(&DataDir::open(layout).unwrap(), &to, Target::default(), &Keys::default()).unwrap();
+    for file in [snapshot, to.backend_path()] {
+        assert_eq!(read(&BboltFile::open(&file).unwrap())[&Bucket::Lease][&key], lease(0));
+    }
+}
+
+#[test]
 fn an_export_needs_a_database_of_ours() {
     let (root, layout) = dir_with(&bbolt_file(&content()));
     let to = Layout::new(root.path().join("etcd"), None);

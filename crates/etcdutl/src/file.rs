@@ -127,9 +127,24 @@ pub(crate) fn lock_member(
     let timeout = format!("{TIMEOUT}: {dir} is in use; stop its member, and name it only once");
     let locked = wait_for_lock(invocation, &timeout, || try_lock_dir(layout))?;
     let path = layout.backend_path();
+    refuse_diverged(&path)?;
     let is_etcds = is_bbolt(&path).map_err(|error| Failure::error(&error))?;
     let file = is_etcds.then(|| lock_file(&path, invocation, &timeout, File::try_lock_shared));
     Ok((locked, file.transpose()?))
+}
+
+/// Refuses to make a member or a cluster from a database that a majority has outvoted.
+pub(crate) fn refuse_diverged(database: &Path) -> Result<(), Failure> {
+    let mark = database.with_file_name(data_dir::DIVERGENCE_MARK);
+    if !mark.exists() {
+        return Ok(());
+    }
+    Err(Failure::error(&format!(
+        "the data in {} differed from that of a majority of its cluster: use another member's, or \
+         delete {} if you have found this data to be right",
+        database.display(),
+        mark.display()
+    )))
 }
 
 fn try_lock_dir(layout: &Layout) -> Result<Option<DataDir>, Failure> {

@@ -120,7 +120,6 @@ pub fn boot(
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
     let layout = data_dir.layout();
     fence::check(layout)?;
-    divergence::check(layout)?;
     if data_dir::is_bbolt(&layout.backend_path()).unwrap_or(false) {
         check_backup(config)?;
     }
@@ -185,6 +184,8 @@ fn try_boot(
     prepared: Prepared,
     restarts: u64,
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
+    // A member that replaces itself has set the marked database aside by now.
+    divergence::check(data_dir.layout())?;
     let (config, joined) = match prepared {
         Prepared::Nothing => (config, None),
         Prepared::Joined(joined) => (config, Some(joined)),

@@ -15,6 +15,8 @@ use crate::sys;
 pub(crate) const UNFINISHED: &str = ".restoring";
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
+/// See [`Layout::divergence_mark`].
+pub const DIVERGENCE_MARK: &str = "diverged";
 /// Magic number of a bbolt file, after the 16-byte header of its first and of its second page.
 const BBOLT_MAGIC: u32 = 0xED0C_DAED;
 const BBOLT_MAGIC_OFFSETS: [u64; 2] = [16, 4096 + 16];
@@ -84,6 +86,12 @@ impl Layout {
     /// `<data-dir>/member.damaged`: see [`DataDir::set_aside`].
     pub fn damaged_dir(&self) -> PathBuf {
         self.member_dir().with_extension("damaged")
+    }
+
+    /// The file that marks a database which a majority of the voters has outvoted. It lies beside
+    /// the database, so that both are set aside together.
+    pub fn divergence_mark(&self) -> PathBuf {
+        self.snap_dir().join(DIVERGENCE_MARK)
     }
 
     /// `<data-dir>/member/wal`, or the dedicated directory.

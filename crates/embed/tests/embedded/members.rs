@@ -11,7 +11,7 @@ use retcd::client::api::etcdserverpb::{
 use retcd::client::{Client, Get, LeaseId, Put, Tls, Watch};
 use retcd::{Config, Error, Member};
 use retcd_testkit::TIMEOUT;
-use retcd_testkit::wait::{equal, in_time, until};
+use retcd_testkit::wait::{ensure, equal, in_time, until};
 
 use crate::{hangs, value};
 
@@ -184,6 +184,26 @@ async fn the_clock_ends_only_the_leases_that_are_due() {
     assert_eq!(client.lease_keep_alive_once(long).await.unwrap().ttl, 1000);
     in_time(member.advance_clock(Duration::from_secs(700))).await;
     assert_eq!(client.lease_leases().await.unwrap().leases.len(), 1, "it was renewed");
+}
+
+#[tokio::test]
+async fn a_restart_does_not_give_a_long_lease_its_whole_ttl() {
+    const TTL: u64 = 1_000_000;
+    let member = start(Config::in_memory()).await;
+    let client = member.client();
+    let lease = client.grant_lease(Duration::from_secs(TTL)).await.unwrap().id;
+    let applied = async || client.status().await.unwrap().raft_applied_index;
+    // The entry that is applied may be another one than the checkpoint.
+    until(TIMEOUT, async || {
+        let before = applied().await;
+        member.advance_clock(Duration::from_secs(400)).await;
+        let has_entry = async || ensure(applied().await > before, "no entry");
+        until(TIMEOUT, has_entry).await;
+        member.restart().await.unwrap();
+        let left = client.lease_time_to_live(lease, false).await.unwrap().ttl.unsigned_abs();
+        ensure(left < TTL - 300, "the lease has its whole TTL")
+    })
+    .await;
 }
 
 /// A member with a port for others, at this URL.

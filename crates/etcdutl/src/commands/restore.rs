@@ -17,7 +17,7 @@ use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 
 use super::database_file;
-use crate::file::{LockedDatabase, path_of};
+use crate::file::{LockedDatabase, path_of, refuse_diverged};
 use crate::unfinished::NewMember;
 use crate::{keys, log, progress};
 
@@ -96,6 +96,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
     log::info("restoring snapshot", &fields);
     check_hash(&path, flags.bool(SKIP_HASH_CHECK.name)).map_err(|error| Failure::error(&error))?;
+    refuse_diverged(&path)?;
     let snapshot = LockedDatabase::open(&path, invocation, &keys)?;
     let bump = bump(invocation, &new_cluster);
     let history = if let Some(wal_dir) = database_file::newer_log(&path, &snapshot, &keys)? {

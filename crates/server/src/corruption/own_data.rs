@@ -108,11 +108,11 @@ async fn react(services: &Services, comparison: &Comparison) {
 /// Stops this member. It replaces itself, or else does not start again on these files.
 fn stop(services: &Services, revision: i64, is_replaceable: bool) {
     let Node { failures, local, .. } = &services.node;
+    let diverged = divergence::mark(&local.profile().layout, local.directories(), revision);
     if is_replaceable && failures.damage().is_enabled() {
         failures.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
     } else {
-        let (layout, directories) = (&local.profile().layout, local.directories());
-        failures.stop(divergence::mark(layout, directories, revision).to_string());
+        failures.stop(diverged.to_string());
     }
 }
 

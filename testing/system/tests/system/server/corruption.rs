@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
@@ -18,7 +19,7 @@ use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_testkit::fixture::client_of;
 use retcd_testkit::wait::Deadline;
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, http, real_etcd, server_binary,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, binary, http, real_etcd, server_binary,
 };
 
 use crate::fixture::{put, revision};
@@ -222,7 +223,18 @@ async fn a_member_that_possible_copies_outvote_keeps_its_files_and_stays_down() 
         assert!(output.contains("so it serves no clients and keeps its files"), "{output}");
         assert!(!is_restart || !output.contains("serving client traffic"), "{output}");
     }
-    assert!(!cluster.data_dir(0).join("member.damaged").exists());
+    let (dir, new) = (cluster.data_dir(0), tempfile::tempdir().unwrap());
+    assert!(!dir.join("member.damaged").exists());
+    for command in [
+        "export --in-place --data-dir DIR",
+        "recover DIR",
+        "snapshot restore --skip-hash-check DIR/member/snap/db",
+    ] {
+        let args = command.split(' ').map(|it| it.replace("DIR", dir.to_str().unwrap()));
+        let output = Command::new(binary("etcdutl")).args(args).current_dir(&new).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains("differed from that of"), "{said}");
+    }
     cluster.until("a put", async |it| client_of(it, 1).put(put("k", "v")).await.is_ok()).await;
     assert_eq!(alarms(&cluster, 1).await, []);
 }
