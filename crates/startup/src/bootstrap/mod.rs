@@ -12,8 +12,8 @@
 //!
 //! With `--join` none of these flags counts: [`replacement`](crate::replacement) joins a cluster or bootstraps one.
 //!
-//! `--force-new-cluster` restarts with this member only: it drops uncommitted entries and adds some that remove all
-//! others.
+//! `--force-new-cluster` restarts with this member only: it commits its whole log, and adds entries
+//! that raise the revision and remove all others.
 
 mod checks;
 mod error;
@@ -117,6 +117,10 @@ pub(crate) fn boot(
     let Start { ids, wal, initial, snapshot, log_bytes, is_new, peers } = start;
     let machine = open(&snapshot, &initial)?;
     let snapshot_index = snapshot.index;
+    // The flag has no effect on a first start, but would have on the next one.
+    if config.force_new_cluster {
+        forced_cluster::record_force(data_dir.layout())?;
+    }
     // Without pre-vote, a member raises its term by its own campaigns.
     let needs_screening = snapshot_index == 0
         && initial.entries.len() > 1

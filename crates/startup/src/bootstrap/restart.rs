@@ -16,7 +16,7 @@ use retcd_storage_thread::applied_index;
 use super::checks::{check_pin, rule_out_old_members};
 use super::error::Error;
 use super::existing_cluster::{Joined, find_running_cluster};
-use super::forced_cluster::{Database, ForcedStart, force_new_cluster, record_force};
+use super::forced_cluster::{Database, ForcedStart, force_new_cluster};
 use super::history::check_history;
 use super::initial_cluster::{FirstMembers, with_members};
 use super::log::{Start, ids_of};
@@ -73,7 +73,6 @@ pub(super) fn restart(
         let may_lag = forced.check(ids, &others, config, context)?;
         let bump = may_lag.then(|| Bump::to_time(UNIX_EPOCH.elapsed().unwrap_or_default()));
         force_new_cluster(&mut wal, &mut initial, ids.member, &database, bump)?;
-        record_force(layout)?;
     }
     let peers = Vec::new();
     Ok(Start { ids, wal, initial, snapshot: from, log_bytes, is_new: false, peers })

@@ -126,6 +126,13 @@ async fn a_forced_member_that_has_grown_needs_a_confirmation() {
 }
 
 #[tokio::test]
+async fn a_cluster_that_was_bootstrapped_with_the_flag_is_not_split_by_a_restart() {
+    let mut cluster = Cluster::start(Plan::of(vec![forced(); 2])).await;
+    (0..2).for_each(|slot| cluster.kill(slot));
+    expect_refusal(&mut cluster, 0, "member/confirm-force");
+}
+
+#[tokio::test]
 async fn a_log_that_is_cut_off_is_forced_only_after_a_confirmation() {
     let mut cluster = Cluster::start(Plan::new(1)).await;
     let seen = put(&cluster, 0, "key").await;
