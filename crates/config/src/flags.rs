@@ -160,7 +160,7 @@ pub static FLAGS: &[Flag] = &[
     flag("max-learners", "1", Int, Features, "max-learners", "maximum number of learners in the cluster"),
     flag("downgrade-check-time", "5s", Duration, Features, "downgrade-check-time", "how often the leader checks whether a downgrade has finished, 0 = never"),
     flag("snapshot-catchup-entries", "5000", Uint, Features, "snapshot-catchup-entries", "entries that a follower may miss without needing a snapshot, per million records or GiB of data; beyond 16 MiB they are read from the WAL (0 is replaced by {zero})").zero_is("5000"),
-    flag("force-new-cluster", "false", Bool, Unsafe, "force-new-cluster", "restart as a one-member cluster from existing data"),
+    flag("force-new-cluster", "false", Bool, Unsafe, "force-new-cluster", "restart as a one-member cluster from existing data; refused while a quorum answers"),
     flag("unsafe-no-fsync", "false", Bool, Unsafe, "unsafe-no-fsync", "never fsync"),
     flag("config-file", "", Text, Meta, "", "YAML/JSON file; other flags and ETCD_ variables are then ignored, or refused if they are security settings or retcd's own"),
     flag("version", "false", Bool, Meta, "", "print version and exit 0"),
