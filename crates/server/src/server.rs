@@ -151,7 +151,7 @@ impl Member {
             ) = &check
             {
                 tracing::error!(%error, "this member's data differs from the quorum's");
-                own_data::stop_before_start(&self.services, *revision).await;
+                own_data::stop_before_start(&self.services.own_data, *revision).await;
                 return Ok(Reason::End(End::Stopped));
             }
             check?;

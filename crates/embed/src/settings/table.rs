@@ -186,7 +186,7 @@ settings! {
     downgrade_check_time(duration) = "downgrade-check-time";
     /// `--snapshot-catchup-entries`: entries that a follower may miss without needing a snapshot, per million records or GiB of data; beyond 16 MiB they are read from the WAL (0 is replaced by 5000). Default: `5000`.
     snapshot_catchup_entries(u64) = "snapshot-catchup-entries";
-    /// `--force-new-cluster`: restart as a one-member cluster from existing data. Default: `false`.
+    /// `--force-new-cluster`: restart as a one-member cluster from existing data; refused while a quorum answers. Default: `false`.
     force_new_cluster(bool) = "force-new-cluster";
     /// `--unsafe-no-fsync`: never fsync. Default: `false`.
     unsafe_no_fsync(bool) = "unsafe-no-fsync";

@@ -3,33 +3,63 @@
 //! [`retcd_health::self_check`] has the schedule and the verdict. This file makes its requests, and
 //! stops the member that is outvoted.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{AlarmMember, AlarmType};
-use retcd_config::Gate;
+use retcd_config::{Config, Gate};
 use retcd_health::hash_comparison::Digest;
 use retcd_health::self_check::{
-    Answer, Comparison, Environment, Position, Refusal, SelfCheck, Settings, Subject, Verdict,
+    Answer, Comparison, Environment, Lineage, Position, Refusal, SelfCheck, Settings, Subject,
+    Verdict,
 };
 use retcd_peer::client::{self, Client};
 use retcd_peer::requests::HashRequest;
 use retcd_startup::divergence;
+use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
 use retcd_storage_thread::damage;
 
 use super::{alarm, hashes};
 use crate::node::{Node, Request};
-use crate::services::Services;
 
 const POLL: Duration = Duration::from_secs(1);
 /// Beside etcd members, the pause between two checks during one alarm doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
+pub(crate) struct OwnData {
+    config: Arc<Config>,
+    node: Node,
+    reader: Reader,
+    lineage: Mutex<Lineage>,
+    /// The voters that had other data than this member when they were last compared.
+    differing: Mutex<Vec<u64>>,
+}
+
+impl OwnData {
+    pub(crate) fn new(config: Arc<Config>, node: Node, reader: Reader, is_new: bool) -> Self {
+        let lineage = Mutex::new(Lineage::new(is_new));
+        OwnData { config, node, reader, lineage, differing: Mutex::default() }
+    }
+
+    pub(crate) fn is_independent(&self) -> bool {
+        self.lineage.lock().is_independent(self.reader.generation())
+    }
+
+    /// The members that are known to have other data.
+    pub(crate) fn differing(&self) -> Vec<u64> {
+        let mut differing = self.differing.lock().clone();
+        differing.retain(|id| self.reader.member(*id).is_some());
+        differing
+    }
+}
+
 /// Compares this member's data while all members are retcd. An etcd member applies no write while
 /// it hashes.
-pub(crate) async fn check(services: &Services) {
-    let Services { node, reader, config, .. } = services;
+pub(crate) async fn check(own: &OwnData) {
+    let OwnData { node, reader, config, .. } = own;
     let is_on = |gate| !config.feature_gates.is_switched_off(gate);
     let settings = Settings {
         at_start: is_on(Gate::InitialCorruptCheck),
@@ -38,30 +68,29 @@ pub(crate) async fn check(services: &Services) {
         // The leader's check covers the voters, but cannot stop another member.
         period: config.corrupt_check_time.filter(|_| node.status.is_learner()),
     };
-    let (member, mut had_alarm) = (Local(services), false);
-    let mut check = SelfCheck::new(settings, &member);
+    let (mut check, mut had_alarm) = (SelfCheck::new(settings, own), false);
     loop {
-        if !std::mem::replace(&mut had_alarm, has_own_alarm(services)) && had_alarm {
-            check.request(member.now());
+        if !std::mem::replace(&mut had_alarm, has_own_alarm(own)) && had_alarm {
+            check.request(own.now());
         }
         if !reader.may_have_etcd_members()
-            && let Some(comparison) = check.step(&member).await
+            && let Some(comparison) = check.step(own).await
         {
-            services.lineage.lock().note(&comparison);
-            react(services, &comparison).await;
+            own.lineage.lock().note(&comparison);
+            react(own, &comparison).await;
         }
         tokio::time::sleep(POLL).await;
     }
 }
 
-async fn react(services: &Services, comparison: &Comparison) {
-    let Services { node, reader, config, .. } = services;
+async fn react(own: &OwnData, comparison: &Comparison) {
+    let OwnData { node, reader, config, .. } = own;
     let hex = |ids: &[u64]| ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(",");
     let (same, other) = (hex(&comparison.matching), hex(&comparison.differing));
     let revision = comparison.revision;
     {
         // A voter that was not compared this time may still differ.
-        let mut differing = services.health.differing.lock();
+        let mut differing = own.differing.lock();
         differing
             .retain(|id| !comparison.matching.contains(id) && !comparison.differing.contains(id));
         differing.extend(&comparison.differing);
@@ -100,14 +129,14 @@ async fn react(services: &Services, comparison: &Comparison) {
             {
                 let _ = tokio::time::timeout(node.local.election_timeout(), raised).await;
             }
-            stop(services, revision, is_replaceable);
+            stop(own, revision, is_replaceable);
         }
     }
 }
 
 /// Stops this member. It replaces itself, or else does not start again on these files.
-fn stop(services: &Services, revision: i64, is_replaceable: bool) {
-    let Node { failures, local, .. } = &services.node;
+fn stop(own: &OwnData, revision: i64, is_replaceable: bool) {
+    let Node { failures, local, .. } = &own.node;
     let diverged = divergence::mark(&local.profile().layout, local.directories(), revision);
     if is_replaceable && failures.damage().is_enabled() {
         failures.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
@@ -118,83 +147,79 @@ fn stop(services: &Services, revision: i64, is_replaceable: bool) {
 
 /// Stops a member that the initial corruption check has found to be outvoted. It has not joined
 /// Raft, so it only asks the voters whether their data is independent.
-pub(crate) async fn stop_before_start(services: &Services, revision: i64) {
-    let member = Local(services);
-    let mut is_replaceable = services.reader.may_have_etcd_members();
-    let (voters, mut independent) = (member.full_voters(), Vec::new());
-    if !is_replaceable && voters.contains(&member.id()) {
-        for &voter in voters.iter().filter(|voter| **voter != member.id()) {
-            let answer = member.hash(voter, Subject::Revision(revision)).await;
+pub(crate) async fn stop_before_start(own: &OwnData, revision: i64) {
+    let mut is_replaceable = own.reader.may_have_etcd_members();
+    let (voters, mut independent) = (own.full_voters(), Vec::new());
+    if !is_replaceable && voters.contains(&own.id()) {
+        for &voter in voters.iter().filter(|voter| **voter != own.id()) {
+            let answer = own.hash(voter, Subject::Revision(revision)).await;
             independent.extend(answer.ok().filter(|it| it.is_independent).map(|it| it.digest));
         }
         let count = |digest| independent.iter().filter(|it| *it == digest).count();
         is_replaceable = independent.iter().any(|it| count(it) > voters.len() / 2);
     }
-    stop(services, revision, is_replaceable);
+    stop(own, revision, is_replaceable);
 }
 
 /// Beside etcd members, checks this member's data while it has the CORRUPT alarm, since it would
 /// otherwise keep serving reads. Does nothing without `--self-heal`.
 ///
 /// etcd members hash once per alarm, and again only while a voter's hash is missing.
-pub(crate) async fn check_beside_etcd(services: &Services) {
-    let Services { node, reader, .. } = services;
+pub(crate) async fn check_beside_etcd(own: &OwnData) {
+    let OwnData { node, reader, .. } = own;
     let (id, mut due, mut pause) = (node.local.member_id(), Some(Instant::now()), POLL);
     while node.failures.damage().is_enabled() {
         tokio::time::sleep(POLL).await;
-        if !has_own_alarm(services) || !reader.may_have_etcd_members() {
+        if !has_own_alarm(own) || !reader.may_have_etcd_members() {
             (due, pause) = (Some(Instant::now()), POLL);
         } else if due.is_some_and(|due| due <= Instant::now())
-            && let Ok(own) = node.database.hash_kv(0).await
+            && let Ok(hash) = node.database.hash_kv(0).await
         {
-            let peers = hashes::fetch_all(node, reader, &own).await;
-            if hashes::compare(id, !node.status.is_learner(), &own, &peers).names(id) {
-                stop(services, own.hash_revision, true);
+            let peers = hashes::fetch_all(node, reader, &hash).await;
+            if hashes::compare(id, !node.status.is_learner(), &hash, &peers).names(id) {
+                stop(own, hash.hash_revision, true);
             }
-            let has_all_hashes = peers.iter().all(|it| !it.is_voter || it.is_comparable(&own));
+            let has_all_hashes = peers.iter().all(|it| !it.is_voter || it.is_comparable(&hash));
             pause = PAUSE_MAX.min(2 * pause);
             due = (!has_all_hashes).then(|| Instant::now() + pause);
         }
     }
 }
 
-fn has_own_alarm(Services { node, reader, .. }: &Services) -> bool {
+fn has_own_alarm(OwnData { node, reader, .. }: &OwnData) -> bool {
     let alarm = AlarmMember { member_id: node.local.member_id(), alarm: AlarmType::Corrupt as i32 };
     reader.has_alarm(AlarmType::Corrupt) && reader.alarms().contains(&alarm)
 }
 
-/// This member, as the environment of its check.
-struct Local<'a>(&'a Services);
-
-impl Environment for Local<'_> {
+impl Environment for OwnData {
     fn id(&self) -> u64 {
-        self.0.node.local.member_id()
+        self.node.local.member_id()
     }
 
     fn now(&self) -> Duration {
-        self.0.node.local.now()
+        self.node.local.now()
     }
 
     fn hash_duration(&self) -> Duration {
-        self.0.node.database.last_hash_took()
+        self.node.database.last_hash_took()
     }
 
     fn full_voters(&self) -> Vec<u64> {
-        self.0.reader.members().iter().filter(|it| it.is_full_voter()).map(|it| it.id).collect()
+        self.reader.members().iter().filter(|it| it.is_full_voter()).map(|it| it.id).collect()
     }
 
     fn position(&self) -> Position {
-        let reader = &self.0.reader;
+        let reader = &self.reader;
         let (revision, compact_revision) = (reader.revision(), reader.compacted_revision());
         Position { revision, compact_revision, generation: reader.generation() }
     }
 
     fn newest_compaction(&self) -> Option<Digest> {
-        self.0.reader.compaction_hashes().first().map(hashes::own_digest)
+        self.reader.compaction_hashes().first().map(hashes::own_digest)
     }
 
     async fn catch_up(&self, member: u64) -> bool {
-        let Services { node, reader, .. } = self.0;
+        let OwnData { node, reader, .. } = self;
         if member == self.id() {
             // A member that has just joined learns only now who the others are.
             return node.reads.read_barrier().await.is_ok() && !reader.may_have_etcd_members();
@@ -208,7 +233,7 @@ impl Environment for Local<'_> {
     }
 
     async fn hash(&self, member: u64, subject: Subject) -> Result<Answer, Refusal> {
-        let Services { node, reader, .. } = self.0;
+        let OwnData { node, reader, .. } = self;
         let (Subject::Revision(revision) | Subject::Compaction(revision)) = subject;
         if member == self.id() {
             let own = node.database.hash_kv(revision).await.map_err(|_| Refusal::Silent)?;

@@ -53,8 +53,8 @@ pub(crate) fn current(health: &Health) -> Vec<Condition> {
         Code::ShadowDiffers,
         health.calls.shadow.as_ref().and_then(|shadow| shadow.problem()).as_deref(),
     );
-    for voter in health.differing.lock().iter().filter_map(|id| health.reader.member(*id)) {
-        let text = format!("this member and the voter {:x} have different data", voter.id);
+    for voter in health.own_data.differing() {
+        let text = format!("this member and the voter {voter:x} have different data");
         add(Code::DataDiffers, Some(&text));
     }
     add(Code::ForeignHistory, node.history_problem().as_deref());

@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 use crate::backup::BackupStatus;
 use crate::calls::CallContext;
+use crate::corruption::own_data::OwnData;
 use crate::maintenance::quota::QuotaCheck;
 use crate::membership::self_repair::SelfRepair;
 use crate::node::Node;
@@ -34,11 +35,10 @@ pub(crate) struct Health {
     calls: Arc<CallContext>,
     encryption: Arc<Encryption>,
     self_repair: Arc<SelfRepair>,
+    own_data: Arc<OwnData>,
     backup: Option<BackupStatus>,
     /// Set by [`conditions::probe_reads`].
     has_slow_reads: AtomicBool,
-    /// The voters that had other data than this member at its last comparison.
-    pub(crate) differing: Mutex<Vec<u64>>,
     /// One permit: overviews are computed one at a time.
     reporting: Arc<Semaphore>,
     rollback: migration::DiskFacts,
@@ -53,6 +53,7 @@ impl Health {
         calls: Arc<CallContext>,
         encryption: Arc<Encryption>,
         self_repair: Arc<SelfRepair>,
+        own_data: Arc<OwnData>,
         backup: Option<BackupStatus>,
     ) -> Self {
         Health {
@@ -68,7 +69,7 @@ impl Health {
             self_repair,
             backup,
             has_slow_reads: AtomicBool::new(false),
-            differing: Mutex::default(),
+            own_data,
             reporting: Arc::new(Semaphore::new(1)),
         }
     }

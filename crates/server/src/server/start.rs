@@ -238,7 +238,7 @@ impl Member {
             tokens,
             status,
             encryption,
-            retcd_health::self_check::Lineage::new(is_new),
+            is_new,
         ));
         threads.start(committer.clone(), storage_loop).map_err(Error::Thread)?;
         access_log.as_deref().map(AccessLog::start).transpose().map_err(Error::Thread)?;

@@ -54,8 +54,8 @@ const TASKS: &[Task] = &[
     // Corruption checks.
     task(NotShadow, |s| periodic::check(&s.node, &s.reader, &s.config).boxed()),
     task(NotShadow, |s| compactions::check(&s.node, &s.reader, &s.config).boxed()),
-    task(WithKeys, |s| own_data::check(s).boxed()),
-    task(WithKeys, |s| own_data::check_beside_etcd(s).boxed()),
+    task(WithKeys, |s| own_data::check(&s.own_data).boxed()),
+    task(WithKeys, |s| own_data::check_beside_etcd(&s.own_data).boxed()),
     task(All, |s| scrub::run(&s.node, &s.reader).boxed()),
     // Health and load.
     task(All, |s| memory_account::run(&s.node).boxed()),

@@ -31,7 +31,6 @@ use std::sync::Arc;
 
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_config::Config;
-use retcd_health::self_check::Lineage;
 use retcd_state_machine::Reader;
 use retcd_storage_thread::encryption::Encryption;
 use retcd_telemetry::reminder::Reminder;
@@ -43,6 +42,7 @@ use crate::backup::BackupStatus;
 use crate::calls::header::{Headers, Leadership};
 use crate::calls::large_answers::LargeAnswers;
 use crate::calls::{Answer, CallContext, HeaderKind};
+use crate::corruption::own_data::OwnData;
 use crate::health::Health;
 use crate::load::Load;
 use crate::membership::admission::JoinTokens;
@@ -60,7 +60,7 @@ pub(crate) struct Services {
     pub(crate) encryption: Arc<Encryption>,
     pub(crate) health: Health,
     pub(crate) self_repair: Arc<SelfRepair>,
-    pub(crate) lineage: parking_lot::Mutex<Lineage>,
+    pub(crate) own_data: Arc<OwnData>,
     join_tokens: JoinTokens,
     backup: Option<BackupStatus>,
     pub(crate) grpc_health: GrpcHealth,
@@ -81,7 +81,7 @@ impl Services {
         tokens: Tokens,
         backup: Option<BackupStatus>,
         encryption: Arc<Encryption>,
-        lineage: Lineage,
+        is_new: bool,
     ) -> Self {
         let headers = Headers::new(node.local.cluster_id(), node.local.member_id());
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
@@ -103,11 +103,13 @@ impl Services {
             load: Arc::new(Load::new()),
         });
         let self_repair = Arc::new(SelfRepair::new(config.clone(), node.clone(), reader.clone()));
+        let own_data = Arc::new(OwnData::new(config.clone(), node.clone(), reader.clone(), is_new));
         let health = Health::new(
             node.clone(),
             calls.clone(),
             encryption.clone(),
             self_repair.clone(),
+            own_data.clone(),
             backup.clone(),
         );
         Services {
@@ -119,7 +121,7 @@ impl Services {
             encryption,
             health,
             self_repair,
-            lineage: lineage.into(),
+            own_data,
             join_tokens: JoinTokens::default(),
             backup,
             grpc_health: GrpcHealth::default(),

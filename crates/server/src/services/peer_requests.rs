@@ -156,7 +156,7 @@ impl PeerRequests for PeerService {
     }
 
     fn has_independent_data(&self) -> bool {
-        self.services.lineage.lock().is_independent(self.services.reader.generation())
+        self.services.own_data.is_independent()
     }
 
     fn hash_kv(

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use retcd_api::etcdserverpb as pb;
 use retcd_replica::start::wal_record;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
