@@ -37,4 +37,4 @@ def rebuild(lab: Lab, source: str, old_revision: int) -> None:
     lab.follow(RECOVERY.under("1.", "2.", source, "3.", "4."))
     lab.check()
     # The revision follows the clock, and the last restore was more than a second ago.
-    assert revision(lab) > max(old_revision + 1_000_000, 10**15)
+    assert revision(lab) > max(old_revision + 100_000, 10**12)

@@ -105,6 +105,11 @@ pub enum Error {
     #[error("the usable part of the backup has no deletion of {key}: {shortfall}")]
     DeletionUnknown { key: String, shortfall: Box<Shortfall> },
 
+    #[error(
+        "the backup has no revision {revision}: --force-new-cluster has raised a lower one to {next}"
+    )]
+    SkippedRevision { revision: i64, next: i64 },
+
     #[error("the backup has no deletion of {key}")]
     NeverDeleted {
         key: String,

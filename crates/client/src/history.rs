@@ -12,8 +12,10 @@ use crate::attempts::Retry;
 use crate::{Client, Error};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// More revisions than any member lags, and a tenth of the step by which a restore raises them.
-const JUMP_MIN: u128 = 100_000_000;
+/// More revisions than any member lags.
+const JUMP_MIN: u128 = 10_000_000;
+/// Half of the fixed step by which a restore raises the revision. It counts after any time.
+const JUMP_CERTAIN: u128 = 500_000_000;
 
 /// The newest known point of a cluster's history. The default is consistent with any history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -50,7 +52,9 @@ impl Seen {
     /// this point. No cluster makes a revision each microsecond.
     pub(crate) fn has_jumped(self, header: &ResponseHeader, elapsed: Duration) -> bool {
         let ahead = u128::try_from(header.revision.saturating_sub(self.revision)).unwrap_or(0);
-        self.cluster_id != 0 && header.cluster_id != 0 && ahead > JUMP_MIN + elapsed.as_micros()
+        self.cluster_id != 0
+            && header.cluster_id != 0
+            && ahead > JUMP_CERTAIN.min(JUMP_MIN + elapsed.as_micros())
     }
 }
 
@@ -89,6 +93,7 @@ mod tests {
         assert!(!Seen::default().is_missing_from(&header(2, 1)));
         let jumps =
             |revision, secs| seen.has_jumped(&header(1, revision), Duration::from_secs(secs));
-        assert!(jumps(1_000_000_000, 60) && !jumps(1_000_000_000, 3600) && !jumps(1_000_000, 0));
+        assert!(jumps(1_000_000_000, 3600) && jumps(100_000_000, 60));
+        assert!(!jumps(100_000_000, 3600) && !jumps(1_000_000, 0));
     }
 }

@@ -12,6 +12,7 @@
 //! at its issuer, and ends with the removal of its holder.
 //! See `docs/internals/decisions/030-routes-and-peer-credentials.md`.
 
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -46,6 +47,8 @@ impl Credential {
 pub(crate) struct Exchange {
     pub(crate) issued: HeaderValue,
     received: Mutex<Option<(HeaderValue, Instant)>>,
+    /// Opens the database for a peer that cannot be dialed, while the offer that holds it runs.
+    pub(crate) streamed: Mutex<Weak<String>>,
     /// Taken from the response at the peer's URL, because anyone can send a request in its name.
     pub(crate) is_supported: AtomicBool,
 }
@@ -56,6 +59,7 @@ impl Exchange {
         Exchange {
             issued: issued.expect("letters are valid"),
             received: Mutex::default(),
+            streamed: Mutex::default(),
             is_supported: AtomicBool::new(true),
         }
     }
@@ -92,6 +96,13 @@ fn is_valid(shared: &Shared, credential: &[u8]) -> bool {
     peers.members.values().any(|peer| Sha256::digest(&peer.credentials.issued) == digest)
 }
 
+fn is_streamed(shared: &Shared, echoed: &[u8]) -> bool {
+    let peers = shared.peers.read();
+    let mut running =
+        peers.members.values().filter_map(|it| it.credentials.streamed.lock().upgrade());
+    running.any(|it| Sha256::digest(&*it) == Sha256::digest(echoed))
+}
+
 /// Refuses a request if its route is for members, and the caller is not one.
 ///
 /// `echoed` is the credential in a database offer, which older releases return unchanged.
@@ -107,6 +118,7 @@ pub(crate) fn refuse(
         || !requests.requires_authentication()
         || is_from_member(shared, request)
         || is_valid(shared, echoed)
+        || is_streamed(shared, echoed)
     {
         return None;
     }

@@ -3,6 +3,7 @@
 //! A member that the leader cannot dial gets the offer in the stream that it reads from the leader.
 //! A pod's name may resolve only once the pod is ready, which it cannot be without the database.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -44,7 +45,11 @@ pub(crate) async fn offer(
     let listed = |id| members.iter().find(|member| member.id == id);
     let urls = listed(message.from).map_or(&shared.settings.peer_urls, |own| &own.peer_urls);
     sources.push(own::Source { id: message.from, urls: urls.clone() });
+    // Anyone can open a stream in a member's name. So only a member that has never started gets a
+    // credential there, and that opens nothing but this offer's database.
     let is_new = listed(peer.id).is_some_and(|member| !member.is_published());
+    let pass = is_new.then(|| Arc::new(retcd_tokens::random_letters()));
+    *peer.credentials.streamed.lock() = pass.as_ref().map_or_default(Arc::downgrade);
     // An older release sends no credential of its own, but returns the message in its `Open`.
     let context = Bytes::copy_from_slice(peer.credentials.issued.as_bytes());
     let offer =
@@ -62,7 +67,8 @@ pub(crate) async fn offer(
                     if streamed.is_some() && lead.is_acknowledged() {
                         return Ok(None);
                     }
-                    let is_streamed = answered.is_none() && write_to_stream(peer, &offer, is_new);
+                    let is_streamed =
+                        answered.is_none() && write_to_stream(peer, &offer, pass.as_deref());
                     streamed = is_streamed.then(|| streamed.unwrap_or_else(Instant::now));
                     let contact = answered.or(streamed);
                     if contact.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.is_held() {
@@ -94,14 +100,9 @@ pub(crate) async fn offer(
 
 /// Sends the offer as the context of a snapshot message. Returns false if the peer reads no stream,
 /// or could take the message for a snapshot, as etcd would.
-///
-/// Anyone can open a stream in a member's name, so the credential is included only for a member
-/// that has never started. etcd sends its log to the same stream.
-fn write_to_stream(peer: &Peer, offer: &own::Offer, is_new: bool) -> bool {
+fn write_to_stream(peer: &Peer, offer: &own::Offer, pass: Option<&String>) -> bool {
     let mut offer = offer.clone();
-    if !is_new {
-        offer.message.context.clear();
-    }
+    offer.message.context = pass.cloned().unwrap_or_default().into();
     let message = Message { context: offer.encode_to_vec().into(), ..offer.message };
     peer.credentials.has_received()
         && peer.outbox.stream(StreamKind::Message).send(&mut [message]).is_some()

@@ -36,10 +36,11 @@ impl fmt::Display for Fenced {
                  cluster again, stop the new one and delete"
             }
             Cause::SecondBootstrap => {
-                "this member has bootstrapped an empty cluster, but its cluster already exists with \
-                 another history; the data directory was probably lost. Restore it, or replace the \
-                 member, with --initial-cluster-state=existing or --join set before this directory \
-                 is moved aside. To keep the new cluster instead, stop the old members and delete"
+                "this member has bootstrapped a cluster whose ID also has another history, so one side \
+                 has lost its data directory. Check which has your data before you move anything. To \
+                 join the other side, replace this member, with --initial-cluster-state=existing or \
+                 --join set before this directory is moved aside. To keep this side, stop the other \
+                 and delete"
             }
         };
         write!(f, "{text} {}", self.1.display())

@@ -185,6 +185,11 @@ async fn restore_from(
         state = replay(plan, Target::Entry(agreed), None, work).await?;
     }
     let (history, point) = (plan.name(), state.point());
+    if let Target::Revision(revision) = target
+        && point.revision > revision
+    {
+        return Err(Error::SkippedRevision { revision, next: point.revision });
+    }
     // The operator accepts the loss of objects, and not an outage of the store.
     if matches!(shortfall, Some(Shortfall::Gap { .. }))
         && let Some(error) = plan.take_unanswered_read()

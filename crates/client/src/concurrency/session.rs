@@ -276,12 +276,12 @@ impl NewestWrite {
         &self,
         client: &Client,
         header: &ResponseHeader,
-        previous: &(ResponseHeader, Instant),
+        previous: &(Seen, Instant),
     ) -> bool {
         let (seen, key) = self.lock().clone();
-        let mut newest = seen;
-        newest.advance(&previous.0);
-        if seen != Seen::default() && newest.has_jumped(header, previous.1.elapsed()) {
+        // The write itself may have followed the restore, which has undone earlier ones.
+        let before = if previous.0 == Seen::default() { seen } else { previous.0 };
+        if seen != Seen::default() && before.has_jumped(header, previous.1.elapsed()) {
             return true;
         }
         if seen.is_other_cluster(header) || !seen.is_missing_from(header) {
@@ -300,7 +300,7 @@ async fn renew(
     newest_write: &NewestWrite,
 ) -> String {
     let (mut breaks, mut renewed) = (client.renewals.breaks.subscribe(), Instant::now());
-    let (mut is_first, mut previous) = (true, (ResponseHeader::default(), renewed));
+    let (mut is_first, mut previous) = (true, (Seen::default(), renewed));
     loop {
         let outcome = tokio::select! {
             outcome = renewals.next() => outcome,
@@ -342,7 +342,8 @@ async fn renew(
         if Box::pin(newest_write.is_undone(client, &header, &previous)).await {
             return retcd_api::RESTORED_REASON.to_owned();
         }
-        previous = (header, renewed);
+        previous.0.advance(&header);
+        previous.1 = renewed;
         let ttl = Duration::from_secs(reply.ttl.unsigned_abs());
         let margin = RENEWAL_MARGIN.min(ttl.saturating_sub(RENEWAL_INTERVAL_MIN));
         renewals.renew_by(renewals.certain_until() - margin);

@@ -40,7 +40,7 @@ pub(super) const SKIP_HASH_CHECK: Flag = Flag::bool(
 pub(super) const BUMP: Flag = Flag::uint_of(
     "bump-revision",
     "0",
-    "how much to increase the latest revision; 0 repeats revisions that clients may have seen (default: up to the time in microseconds for one member, 1000000000 for several)",
+    "how much to increase the latest revision; 0 repeats revisions that clients may have seen (default: by the clock for one member, 1000000000 for several)",
 );
 
 const MARK_COMPACTED: Flag = Flag::bool(

@@ -164,7 +164,9 @@ pub enum Refusal {
          from the cluster and add it again"
     )]
     TooOften,
-    #[error("the cluster does not know this member any more")]
+    #[error(
+        "the cluster does not know this member any more, or not at its --initial-advertise-peer-urls"
+    )]
     UnknownMember,
     #[error(
         "member {0:x} at another peer URL has this host's name: choose another --name, or remove that member"

@@ -54,10 +54,12 @@ impl Node {
         let Some(bootstrapped) = self.local.settings.bootstrapped else { return false };
         let own = self.reader.history_record();
         let is_recent = self.reader.revision() == 1
-            || bootstrapped.elapsed().unwrap_or_default() < RECENT_BOOTSTRAP;
+            || bootstrapped.elapsed().unwrap_or_else(|ahead| ahead.duration()) < RECENT_BOOTSTRAP;
         let is_copy = caller.is_some_and(|it| it.is_restored_from(&own) || it.shares_mark(&own));
+        // etcd's restore records no fork, and its files may have been moved into this directory.
+        let is_restored = own.fork().is_some() || own.start_revision() != Some(1);
         // An arbiter bootstraps beside restored members too, and serves no keys.
-        if !is_recent || is_copy || own.fork().is_some() || !self.local.profile().holds_keys {
+        if !is_recent || is_copy || is_restored || !self.local.profile().holds_keys {
             return false;
         }
         // In this order, the list is at least as new as the index.
@@ -66,7 +68,9 @@ impl Node {
         // An unknown origin proves nothing: the caller may have joined as an etcd member.
         match caller.filter(|caller| caller.contradiction(&own) == Some(Conflict::Origin)) {
             // A listed member that was restored alone has no quorum, and so a shorter log.
-            Some(caller) => !is_listed || caller.applied() > applied,
+            Some(caller) => {
+                !is_listed || caller.start_revision() == Some(1) || caller.applied() > applied
+            }
             // Nobody can join the only member without an entry in that member's log.
             None => !is_listed && members.len() == 1 && applied == self.replica.raft().last_index(),
         }

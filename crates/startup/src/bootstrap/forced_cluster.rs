@@ -17,7 +17,7 @@ use retcd_state_machine::cluster::Member;
 use retcd_storage::encryption::Keys;
 use retcd_storage::wal::{EntryRef, Wal};
 
-pub(super) use self::checks::{ForcedStart, record_force};
+pub(super) use self::checks::{ForcedStart, discard_confirmation, record_force};
 use super::error::Error;
 
 /// The database state that [`force_new_cluster`] needs.

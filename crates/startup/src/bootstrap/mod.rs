@@ -120,6 +120,8 @@ pub(crate) fn boot(
     // The flag has no effect on a first start, but would have on the next one.
     if config.force_new_cluster {
         forced_cluster::record_force(data_dir.layout())?;
+    } else {
+        forced_cluster::discard_confirmation(data_dir.layout());
     }
     // Without pre-vote, a member raises its term by its own campaigns.
     let needs_screening = snapshot_index == 0

@@ -41,7 +41,8 @@ enum Refusal {
     #[error(
         "the WAL is cut off, or is not the one that this member has used last, so acknowledged \
          writes may be missing. Check --wal-dir, or use `etcdutl recover` with the directories of \
-         other members. To accept the loss, create the file {} and start again",
+         other members. To accept the loss, and the removal of all other members with any newer writes, \
+         create the file {} and start again",
         .0.display()
     )]
     Loss(PathBuf),
@@ -96,8 +97,15 @@ impl ForcedStart {
         if let Some(path) = self.unconfirmed.filter(|_| self.was_forced && !others.is_empty()) {
             return Err(Refusal::Grown(path).into());
         }
-        Ok(self.has_lost_entries || others.iter().any(|member| !member.is_learner))
+        // The directory may be an old copy, unless the flag is only left over.
+        let has_voters = others.iter().any(|member| !member.is_learner);
+        Ok(!self.was_forced || self.has_lost_entries || has_voters)
     }
+}
+
+/// Removes a confirmation that a start without the flag has found, so that it waits for no later one.
+pub(crate) fn discard_confirmation(layout: &Layout) {
+    let _ = std::fs::remove_file(layout.member_dir().join(CONFIRMATION));
 }
 
 /// Records that the member has started with the flag.
@@ -122,8 +130,12 @@ async fn refuse_quorum(
         let answers = join_all(next.iter().map(async |member| {
             let expected = ExpectedIds::from(Ids { member: member.id, ..ids });
             let client = MemberClient::new(context.dialer, &member.peer_urls, expected);
-            let list = client.ask(config.peer_timeout(), Client::members).await.ok()?;
-            Some((member.id, list.members))
+            let list = client.ask(config.peer_timeout(), Client::members).await;
+            let list = list.inspect_err(|error| {
+                let member_id = format!("{:x}", member.id);
+                tracing::warn!(member_id, %error, "a member does not answer, and counts as lost");
+            });
+            Some((member.id, list.ok()?.members))
         }));
         let answers: Vec<_> = answers.await.into_iter().flatten().collect();
         next = answers.iter().flat_map(|(_, members)| members.clone()).collect();

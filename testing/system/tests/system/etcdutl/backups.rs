@@ -3,9 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
+use retcd_client::Put;
+use retcd_testkit::fixture::client_of;
 use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{
-    BucketFaults, BucketServer, CLUSTER_TIMEOUT, Member, Tool, binary, server_binary,
+    BucketFaults, BucketServer, CLUSTER_TIMEOUT, Cluster, Member, MemberPlan, Plan, Tool, binary,
+    server_binary,
 };
 use tempfile::TempDir;
 
@@ -286,4 +289,20 @@ async fn verify_does_not_claim_damage_of_files_that_it_may_not_read() {
     for part in ["Permission denied", ": DAMAGED OR UNREADABLE,", "are damaged or unreadable"] {
         assert!(text.contains(part), "{text}");
     }
+}
+
+#[tokio::test]
+async fn a_revision_that_a_forced_start_has_skipped_is_not_restored() {
+    let site = Site::new();
+    let url = format!("--backup-url={}", site.path("backup").display());
+    let mut cluster = Cluster::start(Plan::new(1).with_args(&[&url])).await;
+    client_of(&cluster, 0).put(Put::new("a", "")).await.unwrap();
+    site.wait_for_revision(2).await;
+    cluster.stop(0).await;
+    cluster.start_again_with(0, MemberPlan::new().with_args(&[&url, "--force-new-cluster"]));
+    cluster.serving(0).await;
+    let written = client_of(&cluster, 0).put(Put::new("b", "")).await.unwrap();
+    site.wait_for_revision(written.header.unwrap().revision).await;
+    let (succeeds, text) = site.run("restore --from backup --to-revision 1000 --data-dir new");
+    assert!(!succeeds && text.contains("has no revision 1000"), "{text}");
 }

@@ -298,7 +298,7 @@ fn each_attempt_of_a_single_member_begins_above_the_last_one() {
         expect(&[command, &["--data-dir", new.path().to_str().unwrap()]].concat());
         let revision = bumped_revision(&format!("{}/member/snap/db", new.path().display()));
         assert!(
-            seen + 1000 < revision && revision < 1 << 53,
+            seen + 100 < revision && revision < 10_i64.pow(14),
             "{command:?}: {revision} after {seen}"
         );
         seen = revision;

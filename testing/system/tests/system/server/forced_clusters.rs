@@ -115,7 +115,12 @@ async fn a_forced_member_that_has_grown_needs_a_confirmation() {
     let mut cluster = Cluster::start(Plan::new(1)).await;
     cluster.stop(0).await;
     force(&mut cluster, 0).await;
+    assert!(put(&cluster, 0, "key").await > 1_000_000_000, "the directory may be an old copy");
     let added = cluster.add(MemberPlan::new(), false).await;
+    cluster.stop(0).await;
+    confirm(&cluster, 0);
+    cluster.start_again_with(0, MemberPlan::new());
+    cluster.serving(0).await;
     for slot in [0, added] {
         cluster.kill(slot);
     }

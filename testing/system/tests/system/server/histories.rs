@@ -131,7 +131,7 @@ async fn the_replaced_cluster_is_fenced_durably_and_only_on_request() {
     expect_refused_start(&mut cluster, 0, "another history than the database");
 }
 
-const SECOND_BOOTSTRAP: &str = "has bootstrapped an empty cluster";
+const SECOND_BOOTSTRAP: &str = "whose ID also has another history";
 
 /// A cluster that has grown from its first member, as with kubeadm. That member has lost its disk
 /// and has bootstrapped again, while the other one is down.
@@ -167,7 +167,8 @@ async fn a_first_member_that_has_bootstrapped_again_stops_for_good() {
 
 #[tokio::test]
 async fn a_forgotten_member_stops_neither_an_established_nor_a_restored_cluster() {
-    for is_restored in [false, true] {
+    // The second time stamp is that of a clock that was years ahead.
+    for (is_restored, stamp) in [(false, "0"), (false, "4000000000"), (true, "")] {
         let mut cluster = bootstrapped_again(&server_binary()).await;
         let (data, dir) = (cluster.data_dir(0), TempDir::new().unwrap());
         if is_restored {
@@ -183,7 +184,7 @@ async fn a_forgotten_member_stops_neither_an_established_nor_a_restored_cluster(
             run(restore.args(["--initial-advertise-peer-urls", &cluster.peer_url(0)]));
         } else {
             cluster.stop(0).await;
-            std::fs::write(data.join("member/bootstrapped"), "0").unwrap();
+            std::fs::write(data.join("member/bootstrapped"), stamp).unwrap();
         }
         cluster.start_again(0);
         cluster.start_again(1);
@@ -197,16 +198,18 @@ async fn a_forgotten_member_stops_neither_an_established_nor_a_restored_cluster(
 #[tokio::test]
 async fn a_majority_that_has_bootstrapped_again_stops_when_the_last_copy_returns() {
     let mut cluster = Cluster::start(Plan::new(3)).await;
-    for _ in 0..50 {
-        put(&mut cluster, 2, "old").await;
-    }
+    put(&mut cluster, 2, "old").await;
     cluster.stop(2).await;
+    std::fs::write(cluster.data_dir(2).join("member/bootstrapped"), "0").unwrap();
     for slot in 0..2 {
         cluster.kill(slot);
         std::fs::remove_dir_all(cluster.data_dir(slot)).unwrap();
     }
     (0..2).for_each(|slot| cluster.start_again(slot));
-    put(&mut cluster, 0, "new").await;
+    // The longer log is not the older one.
+    for _ in 0..50 {
+        put(&mut cluster, 0, "new").await;
+    }
     expect_keys(&mut cluster, 1, &["new"]).await;
     cluster.start_again(2);
     for slot in 0..2 {
