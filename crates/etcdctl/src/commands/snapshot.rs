@@ -18,7 +18,7 @@ use crate::print::{size, write_out};
 use crate::session::Session;
 use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::termination::{Cleanup, clean_up_on_signal};
-use retcd_command_line::{Action, Command, Invocation};
+use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::{duration, os_error};
 
@@ -46,7 +46,8 @@ const SAVE: Command = Command {
            fails then too; --consistency=s skips the check.\n\n\
            The file may be a pipe or /dev/stdout, for a program that compresses or encrypts it. Check the exit codes of \
            both: a pipe that breaks early leaves a partial snapshot.",
-    flags: &[super::CONSISTENCY],
+    flags: &[Flag::text("consistency", "", "l fails without a quorum too, and s skips the check")
+        .one_of(&["l", "s"])],
     takes_files: true,
     ..Command::new("save", "", Action::Run(save))
 };
@@ -57,7 +58,8 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::bad_args("snapshot save expects one argument <filename>"));
     };
     let path = Path::new(std::ffi::OsStr::from_bytes(file));
-    let is_serializable = super::is_serializable(invocation.flags.text("consistency"))?;
+    let consistency = invocation.flags.text("consistency");
+    let is_serializable = !consistency.is_empty() && super::is_serializable(consistency)?;
     let session = Session::open(invocation)?;
     let [endpoint] = session.endpoints() else {
         let given = session.endpoints().join(" ");
@@ -70,7 +72,7 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
     let client = session.client_without_default_timeout();
     let is_unconfirmed = !is_serializable
         && !session.block_on(confirmation::is_current(session.connector(), &client))?;
-    if is_unconfirmed && invocation.flags.is_changed("consistency") {
+    if is_unconfirmed && !consistency.is_empty() {
         return Err(interrupted(format!(
             "no quorum confirms that {endpoint} is current; --consistency=s saves its data anyway"
         )));

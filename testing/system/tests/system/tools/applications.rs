@@ -4,8 +4,8 @@ use std::process::Command;
 
 use retcd_testkit::{binary, go_program};
 
-/// Together they have every kind of fault and of endpoint, mTLS, distant members, and both kinds of
-/// restore.
+/// Together they have every kind of fault and of endpoint, mTLS, distant members, and restores with
+/// and without a jump of the revision.
 const SEEDS: [u64; 3] = [1, 2, 4];
 
 #[test]
