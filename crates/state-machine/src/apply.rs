@@ -488,8 +488,11 @@ impl<'l> Applier<'_, 'l> {
         request: &pb::LeaseCheckpointRequest,
     ) -> Result<Response, Rejection> {
         let mut lessor = self.shared.lessor.lock();
-        for checkpoint in &request.checkpoints {
+        for (at, checkpoint) in request.checkpoints.iter().enumerate() {
             if !lessor.exists(checkpoint.id) {
+                for skipped in &request.checkpoints[at..] {
+                    lessor.settle_checkpoint(skipped.id, skipped.remaining_ttl);
+                }
                 return Err(Rejection::LeaseNotFound(checkpoint.id));
             }
             lessor.checkpoint(checkpoint.id, checkpoint.remaining_ttl);

@@ -40,10 +40,12 @@ pub(super) fn newer_log(
     let stored = database.backend.get(Bucket::Meta, meta::CONSISTENT_INDEX);
     let applied = stored.and_then(|it| it.map_or(Ok(0), |it| parse_number(&it)));
     let applied: u64 = applied.map_err(|error| Failure::error(&error))?;
-    let log = salvage(&RealFs, dir, u64::MAX, keys).map_err(|error| refusal(dir, &error))?;
-    let ends = log.fragments.iter().filter_map(|it| it.entries.last());
-    let last = ends.map(|entry| entry.index).fold(log.hard_state.commit, u64::max);
-    Ok((last > applied || log.is_end_lost || log.damage.is_some()).then(|| dir.clone()))
+    let log = salvage(&RealFs, dir, applied, keys).map_err(|error| refusal(dir, &error))?;
+    let entries = || log.fragments.iter().flat_map(|it| &it.entries);
+    // A new leader's empty entry changes nothing.
+    let has_writes = entries().any(|entry| entry.index > applied && !entry.data.is_empty());
+    let is_short = log.hard_state.commit > entries().map(|it| it.index).fold(applied, u64::max);
+    Ok((has_writes || is_short || log.is_end_lost || log.damage.is_some()).then(|| dir.clone()))
 }
 
 /// Writes the state at the end of that log to the new member's database. Refuses whatever

@@ -73,7 +73,7 @@ pub(super) fn force_new_cluster(
     initial: &mut InitialState,
     own: u64,
     database: &Database,
-    bump: Option<Bump>,
+    bump: Bump,
 ) -> Result<(), Error> {
     let commit = initial.hard_state.commit.max(database.applied);
     let last = initial.entries.last().map_or(initial.snapshot_index, |entry| entry.index);
@@ -88,7 +88,6 @@ pub(super) fn force_new_cluster(
     tracing::info!(
         uncommitted = last - commit,
         commit_index = commit,
-        raises_revision = bump.is_some(),
         "committing all WAL entries and removing all other members"
     );
     // A proposal to remove this member would leave none.
@@ -99,7 +98,7 @@ pub(super) fn force_new_cluster(
             first_changed = first_changed.min(at);
         }
     }
-    let mut changes = Vec::from_iter(bump.map(Bump::to_conf_change));
+    let mut changes = vec![bump.to_conf_change()];
     // A promotion in the uncommitted entries may be refused.
     if !initial.logged_conf_state(commit).unwrap_or_default().voters.contains(&own) {
         let learner = Member { id: own, ..Member::default() };
@@ -177,7 +176,7 @@ mod tests {
             initial.entries[3].data = removal.encode_to_vec().into();
         }
         wal.append(Some(&initial.hard_state), initial.entries.iter().map(EntryRef::from))?;
-        force_new_cluster(&mut wal, &mut initial, 1, &database(applied), None)?;
+        force_new_cluster(&mut wal, &mut initial, 1, &database(applied), Bump::by(1))?;
         let stored = wal::read(&RealFs, dir.path(), &Snapshot::default(), &Keys::default())?;
         assert_eq!((&stored.entries, stored.hard_state), (&initial.entries, initial.hard_state));
         Ok(initial)
@@ -189,9 +188,13 @@ mod tests {
             let initial = forced(applied).unwrap();
             let changes =
                 initial.entries.iter().filter_map(|it| Some((it.index, conf_change(it)?.node_id)));
-            // Member 7 is only in the database.
-            assert_eq!(changes.collect::<Vec<_>>(), [(6, 2), (7, 3), (8, 7)], "{applied} applied");
-            assert_eq!((&*initial.entries[4].data, initial.hard_state.commit), (&b"put"[..], 8));
+            // The bump names no member, and member 7 is only in the database.
+            assert_eq!(
+                changes.collect::<Vec<_>>(),
+                [(6, 0), (7, 2), (8, 3), (9, 7)],
+                "{applied} applied"
+            );
+            assert_eq!((&*initial.entries[4].data, initial.hard_state.commit), (&b"put"[..], 9));
             // A crash before the next flush does not make the cluster look as if it had grown.
             assert_eq!(database(applied).other_members(&initial, 1), []);
         }

@@ -70,8 +70,9 @@ pub(super) fn restart(
     if let Some(forced) = forced {
         let database = Database::read(&layout.backend_path(), context.keys)?;
         let others = database.other_members(&initial, ids.member);
-        let may_lag = forced.check(ids, &others, config, context)?;
-        let bump = may_lag.then(|| Bump::to_time(UNIX_EPOCH.elapsed().unwrap_or_default()));
+        forced.check(ids, &others, config, context)?;
+        // Even the directory of an only member may be an old copy.
+        let bump = Bump::to_time(UNIX_EPOCH.elapsed().unwrap_or_default());
         force_new_cluster(&mut wal, &mut initial, ids.member, &database, bump)?;
     }
     let peers = Vec::new();

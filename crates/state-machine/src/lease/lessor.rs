@@ -454,7 +454,14 @@ impl Lessor {
         entry.remaining_ttl_secs = remaining_ttl_secs.max(0);
         if self.is_primary && entry.remaining_ttl_secs == 0 {
             entry.expiry = entry.expiry.max(after(self.promoted, entry.ttl_secs));
-        } else if self.has_inherited
+        }
+        self.settle_checkpoint(id, remaining_ttl_secs);
+    }
+
+    /// Notes that a checkpoint's entry has been applied, also if the checkpoint had no effect.
+    pub fn settle_checkpoint(&mut self, id: i64, remaining_ttl_secs: i64) {
+        if remaining_ttl_secs > 0
+            && self.has_inherited
             && let Some(unapplied) = self.unapplied.get_mut(&id)
         {
             *unapplied -= 1;

@@ -2,7 +2,7 @@
 //!
 //! A linearizable read at the member proves that. A learner refuses such a read, and so does any
 //! member during a CORRUPT alarm. So a member also counts as current once it has applied as many
-//! entries as a member that has served one.
+//! entries of the same log as a member that has served one.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ pub(super) async fn is_current(connector: &Connector, client: &Client) -> Result
     let own_id = own.header.unwrap_or_default().member_id;
     let client = client.with_timeout(survey::time_limit(connector));
     let began = Instant::now();
-    let mut needed = None;
+    let mut needed: Option<StatusResponse> = None;
     loop {
         match client.range(Get::key("health").count_only()).await {
             Ok(_) => return Ok(true),
@@ -36,9 +36,14 @@ pub(super) async fn is_current(connector: &Connector, client: &Client) -> Result
             Err(_) => {}
         }
         let survey = survey::quick(connector).await;
-        needed = needed.or(current_index(&survey).await);
-        if let Some(index) = needed
-            && client.status().await.is_ok_and(|own| own.raft_applied_index >= index)
+        // Within a term the first position stays the target, so that writes cannot outrun a member.
+        if let Some(current) = current_status(&survey).await
+            && needed.as_ref().is_none_or(|it| it.raft_term != current.raft_term)
+        {
+            needed = Some(current);
+        }
+        if let Some(needed) = &needed
+            && client.status().await.is_ok_and(|own| has_reached(&own, needed))
         {
             return Ok(true);
         }
@@ -56,8 +61,15 @@ pub(super) async fn is_current(connector: &Connector, client: &Client) -> Result
     }
 }
 
-/// The applied index of a member after it has served a linearizable read.
-async fn current_index(survey: &Survey) -> Option<u64> {
+/// Indexes are comparable only under one leader: a forced or restored cluster has another log.
+fn has_reached(own: &StatusResponse, current: &StatusResponse) -> bool {
+    own.leader != 0
+        && (own.leader, own.raft_term) == (current.leader, current.raft_term)
+        && own.raft_applied_index >= current.raft_applied_index
+}
+
+/// The status of a member after it has served a linearizable read.
+async fn current_status(survey: &Survey) -> Option<StatusResponse> {
     // etcd 3.4 answers the survey's read without asking a quorum.
     let is_reliable = |status: &StatusResponse| !status.version.starts_with("3.4.");
     let reply = survey.replies.iter().find(|reply| {
@@ -65,5 +77,23 @@ async fn current_index(survey: &Survey) -> Option<u64> {
             |it: &MemberFacts| it.seen.endpoint == reply.endpoint() && it.serves_reads();
         reply.status.as_ref().is_ok_and(is_reliable) && survey.facts.members.iter().any(is_member)
     })?;
-    Some(reply.client.as_ref()?.status().await.ok()?.raft_applied_index)
+    reply.client.as_ref()?.status().await.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_longer_log_of_another_leader_confirms_nothing() {
+        let at = |leader, raft_term, raft_applied_index| StatusResponse {
+            leader,
+            raft_term,
+            raft_applied_index,
+            ..StatusResponse::default()
+        };
+        let owns = [at(1, 3, 15), at(1, 3, 14), at(0, 2, 38), at(2, 3, 38), at(1, 2, 38)];
+        let reached = owns.map(|own| has_reached(&own, &at(1, 3, 15)));
+        assert_eq!(reached, [true, false, false, false, false]);
+    }
 }

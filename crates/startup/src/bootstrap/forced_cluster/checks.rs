@@ -58,7 +58,6 @@ impl From<Refusal> for Error {
 pub(crate) struct ForcedStart {
     /// The path of the missing confirmation.
     unconfirmed: Option<PathBuf>,
-    has_lost_entries: bool,
     was_forced: bool,
 }
 
@@ -81,25 +80,22 @@ impl ForcedStart {
             return Err(Refusal::Loss(path.clone()).into());
         }
         let was_forced = layout.member_dir().join(FORCED).exists();
-        Ok(ForcedStart { unconfirmed, has_lost_entries, was_forced })
+        Ok(ForcedStart { unconfirmed, was_forced })
     }
 
-    /// Checks that the `others` may be removed. Returns whether clients may have seen revisions
-    /// that this member lacks.
+    /// Checks that the `others` may be removed.
     pub(crate) fn check(
         self,
         ids: Ids,
         others: &[Member],
         config: &Config,
         context: &StartContext<'_>,
-    ) -> Result<bool, Error> {
+    ) -> Result<(), Error> {
         context.block_on(refuse_quorum(ids, others, config, context))?;
         if let Some(path) = self.unconfirmed.filter(|_| self.was_forced && !others.is_empty()) {
             return Err(Refusal::Grown(path).into());
         }
-        // The directory may be an old copy, unless the flag is only left over.
-        let has_voters = others.iter().any(|member| !member.is_learner);
-        Ok(!self.was_forced || self.has_lost_entries || has_voters)
+        Ok(())
     }
 }
 

@@ -48,13 +48,16 @@ async fn has(cluster: &Cluster, slot: usize, key: &str) -> bool {
 
 /// Appends a put that is not known to be committed.
 fn append_put(data_dir: &Path, key: &'static str) {
+    let put = Some(crate::fixture::put(key, ""));
+    append(data_dir, InternalRaftRequest { put, ..Default::default() }.encode_to_vec());
+}
+
+fn append(data_dir: &Path, data: Vec<u8>) {
     let (dir, options) = (data_dir.join("member/wal"), wal::Options::default());
     let (mut wal, log) = Wal::open(Arc::new(RealFs), &dir, &Snapshot::default(), options).unwrap();
-    let request =
-        InternalRaftRequest { put: Some(crate::fixture::put(key, "")), ..Default::default() };
     let last = log.entries.last().unwrap();
-    let data = request.encode_to_vec().into();
-    let entry = Entry { term: last.term, index: last.index + 1, data, ..Entry::default() };
+    let entry =
+        Entry { term: last.term, index: last.index + 1, data: data.into(), ..Entry::default() };
     wal.append(None, [EntryRef::from(&entry)].into_iter()).unwrap();
     wal.flush(true).unwrap();
 }
@@ -84,13 +87,15 @@ async fn a_forced_member_keeps_its_whole_log_and_repeats_no_revision() {
     let past = client_of(&cluster, 0).range(Get::key("old").at(old)).await;
     assert!(past.unwrap_err().to_string().contains("compacted"));
 
-    // The flag is harmless while the member is alone, and later members get its revisions.
+    // Each start with the flag may be one on an old copy. Later members get the new revisions.
     cluster.kill(0);
     force(&mut cluster, 0).await;
+    let second = put(&cluster, 0, "new").await;
+    assert!(second > first + 100, "{second} after {first}");
     (1..3).for_each(|slot| cluster.forget(slot));
     let plan = real_etcd().map_or_else(MemberPlan::new, |dir| MemberPlan::of(&dir.join("etcd")));
     let added = cluster.add(plan, false).await;
-    assert_eq!(put(&cluster, added, "new").await, first + 1);
+    assert_eq!(put(&cluster, added, "new").await, second + 1);
 }
 
 #[tokio::test]
@@ -190,6 +195,18 @@ async fn a_restore_from_a_database_file_replays_the_wal_or_refuses() {
     expect_refused("member", &own, "may be lost");
     std::fs::rename(old.join("member"), old.join("copy")).unwrap();
     expect_refused("copy", &own, "not named `member`");
+}
+
+#[tokio::test]
+async fn an_election_after_the_last_commit_does_not_prevent_a_restore_to_several_members() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    cluster.stop(0).await;
+    append(&cluster.data_dir(0), Vec::new());
+    let (mut restore, new) = (Command::new(binary("etcdutl")), TempDir::new().unwrap());
+    restore.args(["snapshot", "restore", "--skip-hash-check"]).current_dir(&new);
+    restore.arg("--initial-cluster=default=http://localhost:2380,other=http://a:1");
+    let output = restore.arg(cluster.data_dir(0).join("member/snap/db")).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[tokio::test]
