@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Some trillion writes below 2^53, up to which JavaScript and Prometheus count exactly.
 pub const BUMPED_REVISION_MAX: i64 = 9_000_000_000_000_000;
 /// The clock counts from the start of 2026.
-const CLOCK_START: Duration = Duration::from_secs(1_767_225_600);
+const CLOCK_START: Duration = Duration::from_hours(490_896);
 const MICROS_PER_TICK: u128 = 10;
 /// Lua's cjson, with which APISIX watches, writes only 14 digits. The clock gets there in 2057.
 const CLOCK_MAX: i64 = 99_000_000_000_000;

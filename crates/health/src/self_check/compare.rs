@@ -139,7 +139,8 @@ fn vote(own: &Digest, subject: Subject, answer: Result<Answer, Refusal>, after: 
 
 /// `ballots` has the vote of each other full voter, and whether its data is independent.
 fn verdict(ballots: &[(Vote, bool)], is_voter: bool) -> Verdict {
-    let quorum = (ballots.len() + usize::from(is_voter)) / 2 + 1;
+    let voters = ballots.len() + usize::from(is_voter);
+    let quorum = voters / 2 + 1;
     let count = |vote| ballots.iter().filter(|(it, _)| *it == vote).count();
     if count(Vote::Same) + usize::from(is_voter) >= quorum {
         return Verdict::Confirmed;

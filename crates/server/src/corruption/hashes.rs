@@ -154,7 +154,7 @@ pub(super) fn own_digest(own: &HashKv) -> Digest {
 /// Unless an answer says whether the member has keys, it must have some if this member has.
 pub(super) fn peer_digest(answer: &HashAnswer, requested: i64, has_own_keys: bool) -> Digest {
     let HashAnswer { hash, compact_revision, .. } = *answer;
-    let has_keys = answer.has_keys.or(has_own_keys.then_some(true));
+    let has_keys = answer.has_keys.or_else(|| has_own_keys.then_some(true));
     let content = Content::Hash { compact_revision, hash, has_keys };
     Digest { revision: hashed_revision(answer, requested), content }
 }
