@@ -6,6 +6,7 @@
 //! requests, compact slowly and copy each other's databases, also diverged ones.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -115,6 +116,9 @@ struct World {
     /// Applies every entry correctly, at once.
     reference: Member,
     members: Vec<Member>,
+    /// By the member that asked and the one that answered: whether the last answer was tainted.
+    /// A member may receive an intact database before the verdict.
+    answers: BTreeMap<(u64, u64), bool>,
     is_calm: bool,
     counts: Counts,
 }
@@ -259,8 +263,11 @@ impl Environment for Local {
     async fn hash(&self, member: u64, subject: Subject) -> Result<Answer, Refusal> {
         let is_sent = self.send().await;
         let answer = {
-            let world = self.world.borrow();
-            let member = world.member(member).filter(|_| is_sent).ok_or(Refusal::Silent)?;
+            let world = &mut *self.world.borrow_mut();
+            let is_tainted =
+                world.member(member).filter(|_| is_sent).ok_or(Refusal::Silent)?.is_tainted;
+            world.answers.insert((self.id, member), is_tainted);
+            let member = world.member(member).expect("it is up");
             let reader = member.machine.reader();
             let hash = match subject {
                 Subject::Compaction(revision) => {
@@ -328,6 +335,7 @@ pub fn simulate(seed: u64, counts: &mut Counts) -> Result<(), String> {
         log: Vec::new(),
         reference,
         members,
+        answers: BTreeMap::new(),
         is_calm: false,
         counts: *counts,
     }));
@@ -399,21 +407,22 @@ fn judge(
     step: u32,
 ) -> Result<bool, String> {
     let Member { id, is_voter, is_tainted, .. } = world.members[slot];
+    let was_tainted = |it: &Member| {
+        if it.id == id { is_tainted } else { world.answers.get(&(id, it.id)) == Some(&true) }
+    };
+    let has_intact_majority = world.is_majority(|it| !was_tainted(it));
+    let is_outvoted_by_copies =
+        world.is_majority(|it| was_tainted(it) && comparison.differing.contains(&it.id));
     let accuses = || Err(format!("step {step}: member {id} is intact, and gets {comparison:?}"));
     let Verdict::Outvoted { is_replaceable } = comparison.verdict else {
         world.counts.alarms += 1;
-        let is_justified = world.counts.injected > 0 && !world.is_majority(|it| !it.is_tainted);
-        return if is_justified { Ok(true) } else { accuses() };
+        return if has_intact_majority { accuses() } else { Ok(true) };
     };
     world.counts.replaced += usize::from(is_replaceable);
     world.counts.stopped += usize::from(!is_replaceable);
     if !is_tainted {
         world.counts.outvoted_by_copies += 1;
-        return if is_replaceable || !world.is_majority(|it| it.is_tainted) {
-            accuses()
-        } else {
-            Ok(true)
-        };
+        return if is_replaceable || !is_outvoted_by_copies { accuses() } else { Ok(true) };
     }
     let next = world.members.iter().map(|it| it.id).max().unwrap_or(0) + 1;
     world.members[slot] = Member::new(next, is_voter);

@@ -153,10 +153,11 @@ fn verdict(ballots: &[(Vote, bool)], is_voter: bool) -> Verdict {
             is_voter && matches!(vote, Vote::OtherHash(_)) && independent >= quorum;
         return Verdict::Outvoted { is_replaceable };
     }
-    // A voter without a hash may have the same data as any other voter that differs.
+    // A voter without a hash may have the same data as any other voter, even as one that matched
+    // before it applied the entry that this member got wrong.
     let (hashes, others): (Vec<_>, Vec<_>) =
         against.partition(|it| matches!(it, Vote::OtherHash(_)));
-    let most = hashes.into_iter().map(count).max().unwrap_or(0) + others.len();
+    let most = hashes.into_iter().map(count).fold(count(Vote::Same), usize::max) + others.len();
     if count(Vote::Unknown) == 0 && most < quorum {
         Verdict::NoMajority
     } else {
@@ -199,6 +200,7 @@ mod tests {
             ("A?", Undecided),
             ("A<", Undecided),
             ("AA=?", Undecided),
+            ("=>>", Undecided),
             ("??", Undecided),
             ("A", NoMajority),
             ("AB", NoMajority),
