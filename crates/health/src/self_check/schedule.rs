@@ -127,7 +127,7 @@ impl SelfCheck {
         }
         self.compaction_due = now.saturating_add(tick);
         let own = member.newest_compaction().filter(|it| it.revision > self.decided_compaction)?;
-        let mut comparison = compare(member, self.origin, Some(own)).await?;
+        let comparison = compare(member, self.origin, Some(own)).await?;
         if comparison.verdict == Verdict::Confirmed {
             self.decided_compaction = own.revision;
             self.is_covered |= own.revision >= self.period_start.1;
@@ -135,10 +135,8 @@ impl SelfCheck {
             self.decided_compaction = own.revision;
             self.request(now);
         }
-        // The compaction may have removed the difference. Only current data may stop the cluster.
-        if comparison.verdict == Verdict::NoMajority {
-            comparison.verdict = Verdict::Undecided;
-        }
-        Some(comparison)
+        // Only current data decides against a member: the compaction may have removed the
+        // difference, and a voter may have received the hash with another member's database.
+        (comparison.verdict == Verdict::Confirmed).then_some(comparison)
     }
 }

@@ -144,7 +144,8 @@ fn diverged_members_are_found_and_intact_ones_are_not_accused() {
     let first = from_environment("SIM_FIRST").unwrap_or(0);
     let seeds = from_environment("SIM_SEEDS").unwrap_or(3 * SEEDS_MIN);
     let mut sum = divergence::Counts::default();
-    for seed in first..first + seeds {
+    // In these, a voter is ahead of one that has matched, and one repeats a copied compaction hash.
+    for seed in (first..first + seeds).chain([1028, 1972]) {
         assert_eq!(divergence::simulate(seed, &mut sum), Ok(()));
     }
     println!("{sum:#?}");
