@@ -80,6 +80,10 @@ impl Run {
             }
             host.damage = Damage::Reported;
         }
+        // The log was truncated meanwhile, and another member's database replaces the difference.
+        if host.damage == Damage::Diverged && says("\"applied snapshot\"") {
+            host.damage = Damage::None;
+        }
         if !self.has_diverged && (says("voter's data differs") || says("have different data")) {
             return Err(violated("a member finds a difference that nobody has made", &host.name));
         }
