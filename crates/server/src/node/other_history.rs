@@ -65,6 +65,10 @@ impl Node {
         // In this order, the list is at least as new as the index.
         let (applied, members) = (self.reader.applied_index(), self.reader.members());
         let is_listed = members.iter().any(|member| member.id == id);
+        // Read after the list: the transport learns of a removal later than the state machine.
+        if self.reader.removed_members().contains(&id) {
+            return false;
+        }
         // An unknown origin proves nothing: the caller may have joined as an etcd member.
         match caller.filter(|caller| caller.contradiction(&own) == Some(Conflict::Origin)) {
             // A listed member that was restored alone has no quorum, and so a shorter log.

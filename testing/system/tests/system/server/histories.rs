@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
@@ -239,4 +240,45 @@ async fn only_a_certain_conflict_stops_a_new_member_and_never_an_arbiter() {
     assert!(!is_fenced_by(2, "arbiter", other_origin));
     assert!(!is_fenced_by(0, "member", ""));
     assert!(is_fenced_by(0, "member", other_origin));
+}
+
+#[tokio::test]
+async fn a_learner_that_calls_during_its_removal_does_not_stop_a_new_member() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let (endpoint, peer_url) = (cluster.endpoint(0), cluster.peer_url(0));
+    let learners = ["learner"; 30].map(retcd_testkit::Server::new);
+    for url in learners.iter().map(|it| &it.flags.advertised_peer_url) {
+        let addition = format!(r#"{{"peerURLs":["{url}"],"isLearner":true}}"#);
+        let added = http::post(&endpoint, "/v3/cluster/member/add", &addition).json();
+        assert!(added["member"].is_object(), "{added}");
+        let number = |at| added.pointer(at).unwrap().as_str().unwrap().parse::<u64>().unwrap();
+        let (cluster_id, id) = (number("/header/cluster_id"), number("/member/ID"));
+        let headers = format!(
+            "X-Etcd-Cluster-ID: {cluster_id:x}\r\nX-Server-From: {id:x}\r\n\
+             X-Server-Version: 3.7.0\r\nX-Min-Cluster-Version: 3.0.0\r\n"
+        );
+        let path = format!("/raft/stream/message/{id:x}");
+        let call = http::Request { headers: &headers, ..http::Request::new("GET", &path) };
+        let body = format!(r#"{{"ID":"{id}"}}"#);
+        let removal = http::Request {
+            body: &body,
+            ..http::Request::new("POST", "/v3/cluster/member/remove")
+        };
+        let is_done = AtomicBool::new(false);
+        let removed = std::thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| {
+                    while !is_done.load(Ordering::Relaxed) {
+                        drop(call.open(peer_url.trim_start_matches("http://")));
+                    }
+                });
+            }
+            let removed = removal.send(&endpoint);
+            is_done.store(true, Ordering::Relaxed);
+            removed
+        });
+        assert!(!cluster.data_dir(0).join("member/fenced-bootstrap").exists());
+        assert_eq!(removed.unwrap().status, 200);
+    }
+    put(&mut cluster, 0, "key").await;
 }
