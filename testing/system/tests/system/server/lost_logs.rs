@@ -133,6 +133,8 @@ async fn a_first_member_may_start_late() {
     let mut first = [0, 1].map(start);
     for process in &mut first {
         process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+    }
+    for process in &mut first {
         process.pause();
     }
     let mut late = start(2);
