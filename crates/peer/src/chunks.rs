@@ -85,7 +85,6 @@ impl Chunks {
     ///
     /// # Errors
     /// The sender failed or was dropped. No more pieces follow.
-    #[cfg(test)]
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         std::future::poll_fn(|context| self.poll_next(context)).await
     }

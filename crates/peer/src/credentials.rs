@@ -12,8 +12,8 @@
 //! at its issuer, and ends with the removal of its holder.
 //! See `docs/internals/decisions/030-routes-and-peer-credentials.md`.
 
-use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use retcd_net::Url;
 use retcd_routes::{PeerRoute, Permission};
 use sha2::{Digest, Sha256};
 
+use crate::record_pull::Pass;
 use crate::shared::{Peer, Shared};
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-retcd-credential");
@@ -47,8 +48,8 @@ impl Credential {
 pub(crate) struct Exchange {
     pub(crate) issued: HeaderValue,
     received: Mutex<Option<(HeaderValue, Instant)>>,
-    /// Opens the database for a peer that cannot be dialed, while the offer that holds it runs.
-    pub(crate) streamed: Mutex<Weak<String>>,
+    /// For a peer that cannot be dialed.
+    pub(crate) pass: Mutex<Weak<Pass>>,
     /// Taken from the response at the peer's URL, because anyone can send a request in its name.
     pub(crate) is_supported: AtomicBool,
 }
@@ -59,7 +60,7 @@ impl Exchange {
         Exchange {
             issued: issued.expect("letters are valid"),
             received: Mutex::default(),
-            streamed: Mutex::default(),
+            pass: Mutex::default(),
             is_supported: AtomicBool::new(true),
         }
     }
@@ -96,11 +97,15 @@ fn is_valid(shared: &Shared, credential: &[u8]) -> bool {
     peers.members.values().any(|peer| Sha256::digest(&peer.credentials.issued) == digest)
 }
 
-fn is_streamed(shared: &Shared, echoed: &[u8]) -> bool {
+/// Finds a pass among those of the running offers.
+pub(crate) fn find_pass(shared: &Shared, is_wanted: impl Fn(&Pass) -> bool) -> Option<Arc<Pass>> {
     let peers = shared.peers.read();
-    let mut running =
-        peers.members.values().filter_map(|it| it.credentials.streamed.lock().upgrade());
-    running.any(|it| Sha256::digest(&*it) == Sha256::digest(echoed))
+    let mut running = peers.members.values().filter_map(|it| it.credentials.pass.lock().upgrade());
+    running.find(|pass| is_wanted(pass))
+}
+
+pub(crate) fn pass_with_secret(shared: &Shared, secret: &[u8]) -> Option<Arc<Pass>> {
+    find_pass(shared, |pass| Sha256::digest(&pass.secret) == Sha256::digest(secret))
 }
 
 /// Refuses a request if its route is for members, and the caller is not one.
@@ -118,7 +123,7 @@ pub(crate) fn refuse(
         || !requests.requires_authentication()
         || is_from_member(shared, request)
         || is_valid(shared, echoed)
-        || is_streamed(shared, echoed)
+        || pass_with_secret(shared, echoed).is_some()
     {
         return None;
     }

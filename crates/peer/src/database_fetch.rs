@@ -29,6 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::callbacks::{DatabaseFiles, Download};
 use super::chunks::ChunkSender;
 use super::own_requests::{Caller, PIECE_BYTES, decoded, encoded, successful};
+use super::record_pull;
 use super::server::forbidden;
 use super::shared::Shared;
 use super::snapshot_stream::{IncomingTransfer, ReceiveError, snapshot_index};
@@ -71,7 +72,7 @@ pub(crate) async fn answer(
     if let Err(refusal) = shared.check_received(&offer.message) {
         return forbidden(refusal, headers);
     }
-    let Some(mut progress) = start_or_subscribe(shared, offer) else {
+    let Some(mut progress) = start_or_subscribe(shared, offer, false) else {
         return error(StatusCode::CONFLICT, "a later leader has offered a database");
     };
     let has_ended = |progress: &Result<own::Progress, String>| {
@@ -94,13 +95,14 @@ pub(crate) fn accept_streamed(shared: &Arc<Shared>, leader: u64, message: Messag
         && (offer.message.r#type(), offer.message.from) == (MessageType::MsgSnap, leader)
         && shared.check_received(&offer.message).is_ok()
     {
-        start_or_subscribe(shared, offer);
+        start_or_subscribe(shared, offer, true);
     }
 }
 
 fn start_or_subscribe(
     shared: &Arc<Shared>,
     offer: own::Offer,
+    is_streamed: bool,
 ) -> Option<watch::Receiver<Result<own::Progress, String>>> {
     let mut latest = shared.fetch.lock();
     let (id, term) = (offer.id, offer.message.term);
@@ -113,7 +115,7 @@ fn start_or_subscribe(
     let (sender, progress) = watch::channel(Ok(own::Progress::default()));
     let stop: CancellationToken = shared.stopped().child_token();
     let task = Task { shared: shared.clone(), files, progress: sender, delivered: Instant::now() };
-    shared.spawn(&stop, task.run(offer));
+    shared.spawn(&stop, task.run(offer, is_streamed));
     *latest = Some(Fetch { id, term, progress: progress.clone(), _stop: stop.drop_guard() });
     Some(progress)
 }
@@ -139,10 +141,24 @@ struct Task {
 }
 
 impl Task {
-    async fn run(mut self, offer: own::Offer) {
+    async fn run(mut self, offer: own::Offer, is_streamed: bool) {
         let shared = self.shared.clone();
         let transfer = IncomingTransfer::begin(&shared, &offer.message);
-        let stage = match self.fetch_from_any(&offer).await {
+        let mut fetched = self.fetch_from_any(&offer).await;
+        if matches!(fetched, Ok(None))
+            && is_streamed
+            && !offer.message.context.is_empty()
+            && self.files.holds_keys()
+            && let Some(leader) = offer.sources.last()
+        {
+            for url in parse_urls(leader.id, &leader.urls) {
+                fetched = record_pull::pull(&shared, &url, &offer.message).await.map(Some);
+                if fetched.is_ok() {
+                    break;
+                }
+            }
+        }
+        let stage = match fetched {
             Ok(Some((message, bytes))) => transfer.saved(message, bytes).map(|()| Stage::Done),
             Ok(None) if self.files.holds_keys() => Ok(Stage::Unavailable),
             Ok(None) => {
@@ -230,6 +246,7 @@ impl Task {
             format_max,
             without_keys,
             key_id: self.files.key_id(),
+            as_records: false,
         };
         // The source flushes its applied changes to the file before it responds, so the timeout must allow for a disk write.
         let limit = self.shared.settings.request_timeout();

@@ -16,6 +16,7 @@ use super::callbacks::{DatabaseFiles, Encoding};
 use super::database_fetch::ANSWER_WAIT;
 use super::own_requests::{Caller, decoded};
 use super::pipeline::{self, Error};
+use super::record_pull::Pass;
 use super::shared::{Peer, Shared};
 use super::snapshot_stream::Transfer;
 use super::wire::own::{self, Stage};
@@ -23,7 +24,7 @@ use super::wire::stream_kind::StreamKind;
 
 /// How long after its last response an unreachable receiver is retried. It resumes its download, even after a restart.
 /// In-flight requests are not aborted.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -48,8 +49,8 @@ pub(crate) async fn offer(
     // Anyone can open a stream in a member's name. So only a member that has never started gets a
     // credential there, and that opens nothing but this offer's database.
     let is_new = listed(peer.id).is_some_and(|member| !member.is_published());
-    let pass = is_new.then(|| Arc::new(retcd_tokens::random_letters()));
-    *peer.credentials.streamed.lock() = pass.as_ref().map_or_default(Arc::downgrade);
+    let pass = is_new.then(Pass::new);
+    *peer.credentials.pass.lock() = pass.as_ref().map_or_default(Arc::downgrade);
     // An older release sends no credential of its own, but returns the message in its `Open`.
     let context = Bytes::copy_from_slice(peer.credentials.issued.as_bytes());
     let offer =
@@ -70,7 +71,8 @@ pub(crate) async fn offer(
                     let is_streamed =
                         answered.is_none() && write_to_stream(peer, &offer, pass.as_deref());
                     streamed = is_streamed.then(|| streamed.unwrap_or_else(Instant::now));
-                    let contact = answered.or(streamed);
+                    let last_read = pass.as_ref().and_then(|pass| *pass.last_read.lock());
+                    let contact = answered.or(last_read).or(streamed);
                     if contact.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.is_held() {
                         return Err(error.into());
                     }
@@ -100,9 +102,9 @@ pub(crate) async fn offer(
 
 /// Sends the offer as the context of a snapshot message. Returns false if the peer reads no stream,
 /// or could take the message for a snapshot, as etcd would.
-fn write_to_stream(peer: &Peer, offer: &own::Offer, pass: Option<&String>) -> bool {
+fn write_to_stream(peer: &Peer, offer: &own::Offer, pass: Option<&Pass>) -> bool {
     let mut offer = offer.clone();
-    offer.message.context = pass.cloned().unwrap_or_default().into();
+    offer.message.context = pass.map_or_default(|pass| pass.secret.clone()).into();
     let message = Message { context: offer.encode_to_vec().into(), ..offer.message };
     peer.credentials.has_received()
         && peer.outbox.stream(StreamKind::Message).send(&mut [message]).is_some()

@@ -67,6 +67,7 @@ mod own_requests;
 mod pipeline;
 mod probe;
 mod read_notices;
+mod record_pull;
 pub mod requests;
 mod screening;
 mod server;

@@ -142,13 +142,20 @@ async fn serve(
                 audit(Some(RpcError::PermissionDenied));
                 return Ok(refusal);
             }
-            let opened = files.open(open).await;
+            let opened = match credentials::pass_with_secret(shared, &open.message.context) {
+                _ if !open.as_records => files.open(open).await,
+                Some(pass) => pass.open(shared, open.message).await,
+                None => Err(std::io::Error::other("no record stream was offered")),
+            };
             audit(opened.as_ref().err().map(|it| RpcError::other(Code::Aborted, it.to_string())));
             opened.map_or_else(refused, |opened| encoded(&opened))
         }
         PeerRoute::DatabaseRead => {
             let own::Read { id, offset, len } = own::Read::decode(body)?;
-            let piece = files.read(id, offset, len.min(PIECE_BYTES) as usize).await;
+            let piece = match credentials::find_pass(shared, |pass| pass.id == id) {
+                Some(pass) => pass.read(offset).await,
+                None => files.read(id, offset, len.min(PIECE_BYTES) as usize).await,
+            };
             if let (Ok(piece), Some(peer)) = (&piece, shared.member(sender)) {
                 peer.metrics.sent_bytes.add(piece.len() as u64);
             }

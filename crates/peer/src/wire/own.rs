@@ -107,6 +107,9 @@ pub struct Open {
     /// All of the file must be encrypted with this key; 0 for none.
     #[prost(fixed32, tag = "4")]
     pub key_id: u32,
+    /// The receiver cannot be dialed, and wants the record stream that the leader would post.
+    #[prost(bool, tag = "5")]
+    pub as_records: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -183,10 +183,13 @@ async fn first_members_may_start_with_the_state_existing() {
     second.expect(ready, CLUSTER_TIMEOUT);
 }
 
-/// As a pod whose name resolves only once it is ready.
+/// As a pod whose name resolves only once it is ready. A member that encrypts cannot use the file
+/// of one that does not.
 #[tokio::test]
 async fn an_added_voter_that_cannot_be_dialed_gets_the_database() {
-    for has_users in [false, true] {
+    let keys = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&keys, "a".repeat(64)).unwrap();
+    for (has_users, encrypts) in [(false, false), (true, false), (false, true), (true, true)] {
         let cluster = Cluster::start(Plan::new(1)).await;
         let (mut server, closed) = (Server::new("added"), Port::reserve());
         server.flags.advertised_peer_url = closed.url();
@@ -198,6 +201,7 @@ async fn an_added_voter_that_cannot_be_dialed_gets_the_database() {
         let members = [&cluster.flags(0), &server.flags].map(ServerFlags::cluster_entry).join(",");
         let mut command = server.flags.command(&server_binary());
         command.args(["--initial-cluster", &members, "--initial-cluster-state=existing"]);
+        command.args(encrypts.then(|| format!("--encryption-key-file={}", keys.path().display())));
         let mut process = Process::spawn(&mut command);
         process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
         etcdctl.expect(&["put", "key", "value"]);
