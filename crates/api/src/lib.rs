@@ -128,6 +128,9 @@ pub const API_VERSION: &str = "3.7";
 /// The service name for which a member's gRPC health check confirms that it can serve linearizable
 /// calls. etcd members return `NotFound`.
 pub const QUORUM_SERVICE: &str = "retcd.quorum";
+/// With a revision appended, the service whose health check gives `NOT_SERVING` if a restore or a
+/// recovery has raised the revision past that one. etcd members return `NotFound`.
+pub const HISTORY_SERVICE: &str = "retcd.history.";
 /// The cancel reason of a watch whose history the cluster no longer has.
 pub const RESTORED_REASON: &str = "the cluster was restored or replaced";
 /// The release of this project.

@@ -5,8 +5,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use retcd_api::HISTORY_SERVICE;
 use retcd_api::error::Code;
 use retcd_api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use retcd_api::health::health_check_response::ServingStatus;
+use retcd_api::health::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::attempts::Retry;
 use crate::{Client, Error};
@@ -16,6 +19,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const JUMP_MIN: u128 = 10_000_000;
 /// Half of the fixed step by which a restore raises the revision. It counts after any time.
 const JUMP_CERTAIN: u128 = 500_000_000;
+/// Less than the clock of a restore advances between any two restores.
+const JUMP_TO_CHECK: i64 = 10_000;
 
 /// The newest known point of a cluster's history. The default is consistent with any history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -59,6 +64,24 @@ impl Seen {
 }
 
 impl Client {
+    /// Asks whether a restore has caused a jump from `seen` to `header` that writes could also
+    /// explain. Only retcd members know that.
+    pub(crate) async fn is_restored_since(
+        &self,
+        seen: Seen,
+        header: &ResponseHeader,
+    ) -> Result<bool, Error> {
+        if seen.cluster_id == 0 || header.revision.saturating_sub(seen.revision) < JUMP_TO_CHECK {
+            return Ok(false);
+        }
+        let request = HealthCheckRequest { service: format!("{HISTORY_SERVICE}{}", seen.revision) };
+        match self.unary(Retry::Repeatable, "/grpc.health.v1.Health/Check", &request).await {
+            Ok(HealthCheckResponse { status }) => Ok(status == ServingStatus::NotServing as i32),
+            Err(error) if error.is_transient() => Err(error),
+            Err(_) => Ok(false),
+        }
+    }
+
     /// The header of a linearizable read of `key`, which includes the namespace. Waits for a quorum.
     pub(crate) async fn current_header(&self, key: Bytes) -> Result<ResponseHeader, Error> {
         let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key };

@@ -131,6 +131,14 @@ impl Reader {
         self.shared.gauges.is_reloading.load(Ordering::Acquire)
     }
 
+    /// The revision to which the last [bump](crate::bump) has raised the store, or 0. `None` while
+    /// a database is loaded.
+    pub fn bumped_revision(&self) -> Option<i64> {
+        let store = self.shared.store.read();
+        let placeholder = store.index.get(&[][..]);
+        (!self.is_reloading()).then(|| placeholder.map_or(0, |it| it.newest.revision().main))
+    }
+
     /// Number and size of the stored versions of all keys.
     pub fn census(&self) -> Census {
         let before = *self.shared.before_reload.lock();

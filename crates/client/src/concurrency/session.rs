@@ -277,18 +277,19 @@ impl NewestWrite {
         client: &Client,
         header: &ResponseHeader,
         previous: &(Seen, Instant),
-    ) -> bool {
+    ) -> Result<bool, Error> {
         let (seen, key) = self.lock().clone();
         // The write itself may have followed the restore, which has undone earlier ones.
         let before = if previous.0 == Seen::default() { seen } else { previous.0 };
-        if seen != Seen::default() && before.has_jumped(header, previous.1.elapsed()) {
-            return true;
+        if seen == Seen::default() {
+            Ok(false)
+        } else if seen.is_other_cluster(header) || before.has_jumped(header, previous.1.elapsed()) {
+            Ok(true)
+        } else if seen.is_missing_from(header) {
+            Ok(seen.is_missing_from(&client.current_header(key).await?))
+        } else {
+            client.is_restored_since(before, header).await
         }
-        if seen.is_other_cluster(header) || !seen.is_missing_from(header) {
-            return seen.is_other_cluster(header);
-        }
-        let current = tokio::time::timeout(RESTORE_CHECK_TIMEOUT, client.current_header(key)).await;
-        matches!(current, Ok(Ok(header)) if seen.is_missing_from(&header))
     }
 }
 
@@ -339,11 +340,16 @@ async fn renew(
         };
         is_first = false;
         let header = reply.header.unwrap_or_default();
-        if Box::pin(newest_write.is_undone(client, &header, &previous)).await {
-            return retcd_api::RESTORED_REASON.to_owned();
+        let check = Box::pin(newest_write.is_undone(client, &header, &previous));
+        match tokio::time::timeout(RESTORE_CHECK_TIMEOUT, check).await {
+            Ok(Ok(true)) => return retcd_api::RESTORED_REASON.to_owned(),
+            Ok(Ok(false)) => {
+                previous.0.advance(&header);
+                previous.1 = renewed;
+            }
+            // The next renewal repeats the check.
+            Ok(Err(_)) | Err(_) => {}
         }
-        previous.0.advance(&header);
-        previous.1 = renewed;
         let ttl = Duration::from_secs(reply.ttl.unsigned_abs());
         let margin = RENEWAL_MARGIN.min(ttl.saturating_sub(RENEWAL_INTERVAL_MIN));
         renewals.renew_by(renewals.certain_until() - margin);

@@ -3,16 +3,17 @@
 //! The status is `SERVING`. With the feature gate `StopGRPCServiceOnDefrag` it is `NOT_SERVING` during a
 //! defragmentation, so that clients switch to other members; calls are served all the same.
 //!
-//! A check of [`QUORUM_SERVICE`] is the client library's probe, and waits for a read barrier.
+//! A check of [`QUORUM_SERVICE`] is the client library's probe, and waits for a read barrier. Its
+//! sessions check [`HISTORY_SERVICE`] when the revision has jumped.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use retcd_api::QUORUM_SERVICE;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::health::health_check_response::ServingStatus;
 use retcd_api::health::{HealthCheckRequest, HealthCheckResponse, HealthListResponse};
+use retcd_api::{HISTORY_SERVICE, QUORUM_SERVICE};
 use retcd_http_server::grpc::{MessageStream, push_message};
 use tokio::sync::watch;
 
@@ -21,6 +22,11 @@ use crate::calls::{Answer, HeaderKind, decode};
 
 pub(super) async fn check(services: &Services, message: Bytes) -> Result<Answer, RpcError> {
     let mut request: HealthCheckRequest = decode(message)?;
+    if let Some(Ok(seen)) = request.service.strip_prefix(HISTORY_SERVICE).map(str::parse::<i64>) {
+        let is_restored = services.reader.bumped_revision().ok_or(RpcError::Timeout)? > seen;
+        let status = if is_restored { ServingStatus::NotServing } else { ServingStatus::Serving };
+        return Ok(Answer::message(HeaderKind::None, &response(status)));
+    }
     if request.service == QUORUM_SERVICE {
         let local = &services.node.local;
         if !local.profile().holds_keys || local.is_shadow() {

@@ -5,7 +5,11 @@ use std::process::Command;
 use std::sync::Arc;
 
 use prost::Message;
+use retcd_api::HISTORY_SERVICE;
 use retcd_api::etcdserverpb::InternalRaftRequest;
+use retcd_api::health::HealthCheckRequest;
+use retcd_api::health::health_check_response::ServingStatus;
+use retcd_api::health::health_client::HealthClient;
 use retcd_api::raftpb::Entry;
 use retcd_api::walpb::Snapshot;
 use retcd_client::concurrency::{Mutex, Session};
@@ -209,25 +213,46 @@ async fn an_election_after_the_last_commit_does_not_prevent_a_restore_to_several
     assert!(output.status.success(), "{output:?}");
 }
 
+/// The second restore raises the revision by little, because the clock has hardly advanced.
 #[tokio::test]
 async fn a_restore_with_the_same_cluster_id_ends_the_session_whose_lock_it_has_lost() {
     let mut cluster = Cluster::start(Plan::new(1)).await;
     let (client, dir) = (client_of(&cluster, 0), TempDir::new().unwrap());
-    let session = Session::with_ttl(&client, 3 * CLUSTER_TIMEOUT).await.unwrap();
-    let file = dir.path().join("snapshot").display().to_string();
-    etcdctl_of(&cluster, 0).expect(&["snapshot", "save", &file]);
-    let _held = Mutex::new(&session, "lock").lock().await.unwrap();
     let id = cluster.status(0).await.unwrap().header.unwrap().cluster_id;
-    cluster.kill(0);
-    let flags = cluster.flags(0);
-    std::fs::remove_dir_all(&flags.data_dir).unwrap();
-    let mut restore = Command::new(binary("etcdutl"));
-    restore.args(["snapshot", "restore", &file, "--name", &flags.name]);
-    restore.args(["--initial-cluster", &flags.cluster_entry(), "--data-dir"]).arg(&flags.data_dir);
-    restore.args(["--initial-advertise-peer-urls", &flags.advertised_peer_url]);
-    assert!(restore.output().unwrap().status.success());
-    cluster.start_again(0);
+    for lock in ["first", "second"] {
+        let session = Session::with_ttl(&client, 3 * CLUSTER_TIMEOUT).await.unwrap();
+        let file = dir.path().join(lock).display().to_string();
+        etcdctl_of(&cluster, 0).expect(&["snapshot", "save", &file]);
+        let _held = Mutex::new(&session, lock).lock().await.unwrap();
+        cluster.kill(0);
+        let flags = cluster.flags(0);
+        std::fs::remove_dir_all(&flags.data_dir).unwrap();
+        let mut restore = Command::new(binary("etcdutl"));
+        restore.args(["snapshot", "restore", &file, "--name", &flags.name]);
+        restore.args(["--initial-cluster", &flags.cluster_entry()]);
+        restore.args(["--initial-advertise-peer-urls", &flags.advertised_peer_url]);
+        assert!(restore.arg("--data-dir").arg(&flags.data_dir).output().unwrap().status.success());
+        cluster.start_again(0);
+        cluster.serving(0).await;
+        assert_eq!(cluster.status(0).await.unwrap().header.unwrap().cluster_id, id);
+        tokio::time::timeout(CLUSTER_TIMEOUT, session.done()).await.expect(lock);
+    }
+}
+
+#[tokio::test]
+async fn a_member_knows_which_revisions_a_forced_start_has_left_behind() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let before = put(&cluster, 0, "key").await;
+    cluster.stop(0).await;
+    force(&mut cluster, 0).await;
+    let after = put(&cluster, 0, "key").await;
+    cluster.stop(0).await;
+    cluster.start_again_with(0, MemberPlan::new());
     cluster.serving(0).await;
-    assert_eq!(cluster.status(0).await.unwrap().header.unwrap().cluster_id, id);
-    tokio::time::timeout(CLUSTER_TIMEOUT, session.done()).await.unwrap();
+    for (seen, status) in [(before, ServingStatus::NotServing), (after - 1, ServingStatus::Serving)]
+    {
+        let request = HealthCheckRequest { service: format!("{HISTORY_SERVICE}{seen}") };
+        let answer = HealthClient::new(cluster.channel(0)).check(request).await.unwrap();
+        assert_eq!(answer.into_inner().status(), status, "{seen}");
+    }
 }
