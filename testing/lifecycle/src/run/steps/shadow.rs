@@ -2,6 +2,8 @@
 //!
 //! Its host keeps the state `Removed`, so the checks of members do not apply to it.
 
+use std::time::Duration;
+
 use retcd_client::Put;
 
 use crate::run::host::{SHADOW_FLAG, State};
@@ -99,7 +101,12 @@ impl Run {
             run.hosts[voter].client.put(Put::new("probe", "")).await.or_unmet("a put")
         });
         let revision = put.await?.header.unwrap_or_default().revision;
-        self.until(PATIENCE, async |run| {
+        // A shadow that may not watch verifies a revision with its next hash, and reports the period.
+        let report = self.hosts[slot].client.inspection().migration().await;
+        let voters = report.ok().and_then(|it| it.shadow).unwrap_or_default().members;
+        let unwatched = voters.iter().filter(|voter| !voter.watch_error.is_empty());
+        let period = unwatched.map(|voter| voter.hash_period_seconds).max().unwrap_or(0);
+        self.until(PATIENCE + Duration::from_secs(period), async |run| {
             if run.has_exited(slot) {
                 return Err(violated("a shadow exits without cause", run.hosts[slot].complaint()));
             }
