@@ -4,7 +4,7 @@
 //!  found by                                       then
 //!  ────────                                       ────
 //!  commits, reads, database, corruption checks ─► note, restart at once: answers depend on the damaged data
-//!  exports, scrubbing                          ─► report ─► wait until replaceable ─► stop ─► note, restart
+//!  exports, scrubbing, default comparisons     ─► report ─► wait until replaceable ─► stop ─► note, restart
 //!  the next start                              ─► reads note and files, and decides
 //! ```
 //!

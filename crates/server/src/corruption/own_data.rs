@@ -236,7 +236,8 @@ impl Environment for OwnData {
         let OwnData { node, reader, .. } = self;
         let (Subject::Revision(revision) | Subject::Compaction(revision)) = subject;
         if member == self.id() {
-            let own = node.database.hash_kv(revision).await.map_err(|_| Refusal::Silent)?;
+            let own = node.database.hash_for_self_check(revision).await;
+            let own = own.map_err(|_| Refusal::Silent)?;
             let (digest, current_revision) = (hashes::own_digest(&own), own.current_revision);
             return Ok(Answer { digest, current_revision, is_independent: false });
         }

@@ -1,4 +1,5 @@
-//! [`Database`]: requests to the storage thread. A failed hash or defragmentation halts the member.
+//! [`Database`]: requests to the storage thread. A failed hash or defragmentation halts the
+//! member, unless a default comparison has only met a damaged record.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,6 +7,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_http_server::memory_budget::Use;
+use retcd_state_machine::ReadError;
+use retcd_state_machine::mvcc::HashKv;
 use retcd_storage_thread::{DiskSpace, Exporter, StorageHandle};
 
 use super::failure::Failures;
@@ -48,16 +51,29 @@ impl Database {
         self.storage.hash().await?.map_err(|failure| self.failures.fail(&failure))
     }
 
-    pub(crate) async fn hash_kv(
-        &self,
-        revision: i64,
-    ) -> Result<retcd_state_machine::mvcc::HashKv, RpcError> {
+    pub(crate) async fn hash_kv(&self, revision: i64) -> Result<HashKv, RpcError> {
+        self.timed_hash(revision).await?.map_err(|error| self.failures.read_error(error))
+    }
+
+    /// Hashes for a default comparison. No client's response depends on a damaged record that only
+    /// this hash reads, so the member serves until the others can do without it.
+    pub(crate) async fn hash_for_self_check(&self, revision: i64) -> Result<HashKv, RpcError> {
+        self.timed_hash(revision).await?.map_err(|error| match error {
+            ReadError::Failure(failure) if failure.is_damage => {
+                self.failures.damage().report(failure.to_string());
+                RpcError::Corrupt
+            }
+            error => self.failures.read_error(error),
+        })
+    }
+
+    async fn timed_hash(&self, revision: i64) -> Result<Result<HashKv, ReadError>, RpcError> {
         let began = Instant::now();
         let hash = self.storage.hash_kv(revision).await?;
         if revision == 0 {
             *self.last_hash_took.lock() = began.elapsed();
         }
-        hash.map_err(|error| self.failures.read_error(error))
+        Ok(hash)
     }
 
     /// How long another member may take for a hash. It reports no progress, but has the same data.

@@ -177,6 +177,9 @@ impl PeerRequests for PeerService {
             if request.is_compaction {
                 return services.reader.stored_hash_kv(request.revision).ok_or(RpcError::Compacted);
             }
+            if request.is_self_check {
+                return services.node.database.hash_for_self_check(request.revision).await;
+            }
             services.node.database.hash_kv(request.revision).await
         })
     }

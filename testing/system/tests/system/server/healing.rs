@@ -204,6 +204,19 @@ async fn a_member_finds_damage_in_a_record_that_nobody_reads() {
     until_caught_up(&mut cluster, follower).await;
 }
 
+#[tokio::test]
+async fn a_member_whose_comparison_finds_damage_serves_while_the_quorum_needs_it() {
+    let mut cluster = Cluster::start(Plan::new(2)).await;
+    put_and_damage_value(&cluster, 0).await;
+    // A member that restarts asks for the other's hash.
+    cluster.restart(1).await;
+    cluster.process(0).expect("files of this member are damaged", CLUSTER_TIMEOUT);
+    let put = PutRequest { key: "other".into(), ..Default::default() };
+    until(CLUSTER_TIMEOUT, async || KvClient::new(cluster.channel(0)).put(put.clone()).await).await;
+    let output = cluster.process(0).last_lines(usize::MAX);
+    assert_eq!(output.matches("serving peer traffic").count(), 1, "{output}");
+}
+
 /// Nothing that the leader serves needs the damaged value: it has that in memory.
 #[tokio::test]
 async fn a_leader_that_finds_damage_in_a_snapshot_hands_over_and_catches_up_again() {
