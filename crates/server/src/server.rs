@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use retcd_audit_log::AccessLog;
-use retcd_config::Config;
+use retcd_config::{Config, Gate};
 use retcd_net::Bound;
 use retcd_peer::Callbacks;
 use retcd_ports::client_port::{self, Connections, log_serving};
@@ -116,8 +116,8 @@ struct Member {
     services: Arc<Services>,
     supervisor: Arc<dyn Supervisor>,
     stop_request: CancellationToken,
-    /// Whether to run the initial corruption check before serving.
-    checks_at_start: bool,
+    /// Whether the member has started on keys of its own, which it may compare before serving.
+    has_stored_keys: bool,
     /// Exports the spans of calls.
     tracer: Option<Arc<Tracer>>,
     /// Triggered at a stop: ends listeners, background tasks and streams.
@@ -141,7 +141,7 @@ impl Member {
         let tasks = TaskTracker::new();
         let threads = self.start_client_threads(&tasks)?;
         let node = &self.services.node;
-        if self.checks_at_start {
+        if self.has_stored_keys && self.config.feature_gates.is_enabled(Gate::InitialCorruptCheck) {
             let check = at_start::check(node, &self.services.reader);
             let Some(check) = self.stop_request.run_until_cancelled(check).await else {
                 return Ok(Reason::End(End::Stopped));
@@ -192,6 +192,9 @@ impl Member {
                 self.screen_peers().await;
                 publish::publish(node, reader, &self.config).await;
                 required_auth::enable(&self.services).await;
+                if self.has_stored_keys {
+                    self.services.own_data.until_first_compared().await;
+                }
             });
             // Publishing never completes without a quorum. Accept clients after a timeout, so that they get errors instead of hanging.
             let is_ready = tokio::time::timeout(READY_TIMEOUT, &mut ready).await.is_ok();

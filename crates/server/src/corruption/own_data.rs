@@ -21,6 +21,7 @@ use retcd_startup::divergence;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
 use retcd_storage_thread::damage;
+use tokio_util::sync::CancellationToken;
 
 use super::{alarm, hashes};
 use crate::node::{Node, Request};
@@ -28,6 +29,8 @@ use crate::node::{Node, Request};
 const POLL: Duration = Duration::from_secs(1);
 /// Beside etcd members, the pause between two checks during one alarm doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// A member with more data serves during its first comparison, which would multiply its downtime.
+const AWAITED_BYTES_MAX: u64 = 32 << 20;
 
 pub(crate) struct OwnData {
     config: Arc<Config>,
@@ -36,12 +39,29 @@ pub(crate) struct OwnData {
     lineage: Mutex<Lineage>,
     /// The voters that had other data than this member when they were last compared.
     differing: Mutex<Vec<u64>>,
+    /// Fires when the data of the start has been compared or replaced.
+    first_compared: CancellationToken,
 }
 
 impl OwnData {
     pub(crate) fn new(config: Arc<Config>, node: Node, reader: Reader, is_new: bool) -> Self {
         let lineage = Mutex::new(Lineage::new(is_new));
-        OwnData { config, node, reader, lineage, differing: Mutex::default() }
+        let (differing, first_compared) = Default::default();
+        OwnData { config, node, reader, lineage, differing, first_compared }
+    }
+
+    /// Waits for the first comparison after a restart, so that a member that has diverged while it
+    /// was down serves nothing. A hung voter delays this by two election timeouts at most.
+    pub(crate) async fn until_first_compared(&self) {
+        let OwnData { config, reader, .. } = self;
+        if !config.feature_gates.is_switched_off(Gate::InitialCorruptCheck)
+            && !reader.may_have_etcd_members()
+            && reader.record_totals().1 <= AWAITED_BYTES_MAX
+            && self.full_voters().iter().any(|voter| *voter != self.id())
+        {
+            let compared = self.first_compared.cancelled();
+            let _ = tokio::time::timeout(2 * config.election_timeout, compared).await;
+        }
     }
 
     pub(crate) fn is_independent(&self) -> bool {
@@ -78,6 +98,9 @@ pub(crate) async fn check(own: &OwnData) {
         {
             own.lineage.lock().note(&comparison);
             react(own, &comparison).await;
+            own.first_compared.cancel();
+        } else if reader.generation() > 0 {
+            own.first_compared.cancel();
         }
         tokio::time::sleep(POLL).await;
     }

@@ -211,10 +211,7 @@ impl Member {
         let channels = node.channels.clone();
         let note_snapshot = move |record| channels.command(Command::SnapshotSaved(record));
         let storage_loop = StorageLoop::new(inputs, storage_requests, note_snapshot);
-        let checks_at_start = !is_new
-            && !is_shadow
-            && profile.holds_keys
-            && config.feature_gates.is_enabled(Gate::InitialCorruptCheck);
+        let has_stored_keys = !is_new && !is_shadow && profile.holds_keys;
         let mut threads = Threads::new(node.clone());
         let backup = config.backup.as_ref().zip(tail);
         threads.backup = backup
@@ -247,7 +244,7 @@ impl Member {
             services,
             supervisor: host.supervisor.clone(),
             stop_request: stop.clone(),
-            checks_at_start,
+            has_stored_keys,
             tracer,
             stop: lifeline.halt.child_token(),
             importer,

@@ -239,6 +239,17 @@ async fn a_member_that_possible_copies_outvote_keeps_its_files_and_stays_down() 
     assert_eq!(alarms(&cluster, 1).await, []);
 }
 
+/// The election timeout bounds the wait, and must leave a busy machine enough time.
+#[tokio::test]
+async fn a_member_that_has_diverged_while_it_was_down_accepts_no_client() {
+    let plan = Plan::new(3).with_args(&["--self-heal=false", "--election-timeout=3000"]);
+    let (mut cluster, corrupt) = with_corrupt_follower(plan).await;
+    assert_eq!(cluster.process(corrupt).wait(CLUSTER_TIMEOUT).code(), Some(1));
+    let output = cluster.process(corrupt).last_lines(usize::MAX);
+    assert!(output.contains("differs from the quorum's"), "{output}");
+    assert!(!output.contains("serving client traffic"), "{output}");
+}
+
 #[tokio::test]
 async fn a_compaction_finds_a_diverged_member_without_an_alarm() {
     let args = [NO_CHECK_AT_START, "--compact-hash-check-time=200ms", "--self-heal=false"];
