@@ -12,8 +12,8 @@ use retcd_api::etcdserverpb::cluster_client::ClusterClient;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
-    MemberAddRequest, MemberListRequest, MemberRemoveRequest, PutRequest, RangeRequest,
-    SnapshotRequest, StatusRequest,
+    HashKvRequest, MemberAddRequest, MemberListRequest, MemberRemoveRequest, PutRequest,
+    RangeRequest, SnapshotRequest, StatusRequest,
 };
 use retcd_testkit::fixture::Numbers;
 use retcd_testkit::wait::{Deadline, until};
@@ -50,7 +50,8 @@ fn flip_at(path: &Path, at: usize, bit: usize) -> usize {
     at
 }
 
-/// Waits until the member at a slot answers a linearizable read, and is a voter.
+/// Waits until the member at a slot answers a linearizable read, and is a voter. It must also hash
+/// all its records, or its next comparison could find damage and start another replacement.
 async fn until_caught_up(cluster: &mut Cluster, slot: usize) {
     let deadline = Deadline::after(2 * CLUSTER_TIMEOUT);
     let url = cluster.peer_url(slot);
@@ -59,6 +60,7 @@ async fn until_caught_up(cluster: &mut Cluster, slot: usize) {
             let all =
                 RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
             KvClient::new(cluster.channel(slot)).range(all).await?;
+            MaintenanceClient::new(cluster.channel(slot)).hash_kv(HashKvRequest::default()).await?;
             let members = ClusterClient::new(cluster.channel(slot));
             let members = { members }.member_list(MemberListRequest::default()).await?;
             let members = members.into_inner().members;
