@@ -71,8 +71,8 @@ pub(crate) async fn offer(
                     let is_streamed =
                         answered.is_none() && write_to_stream(peer, &offer, pass.as_deref());
                     streamed = is_streamed.then(|| streamed.unwrap_or_else(Instant::now));
-                    let last_read = pass.as_ref().and_then(|pass| *pass.last_read.lock());
-                    let contact = answered.or(last_read).or(streamed);
+                    let pulled = pass.as_deref().and_then(Pass::last_use);
+                    let contact = answered.or(pulled).or(streamed);
                     if contact.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.is_held() {
                         return Err(error.into());
                     }

@@ -5,55 +5,71 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use retcd_api::raftpb::Message;
 use retcd_net::url::Url;
 use retcd_routes::PeerRoute;
+use tokio::sync::Mutex;
 
-use super::callbacks::{Encoding, IncomingSnapshot};
+use super::callbacks::{Encoding, IncomingSnapshot, OutgoingSnapshot};
 use super::chunks::{Chunks, chunks};
 use super::database_offer::RETRY_TIMEOUT;
 use super::own_requests::{Caller, decoded, successful};
 use super::shared::Shared;
 use super::wire::own;
 
+/// The leader reads its whole database to measure the stream, before it responds.
+const OPEN_TIMEOUT: Duration = Duration::from_mins(10);
+
 /// Opens the database for one peer, while the offer that holds it runs.
 pub(crate) struct Pass {
     pub(crate) secret: String,
     /// The ID of the record stream.
     pub(crate) id: u64,
-    /// When the peer last read a piece.
-    pub(crate) last_read: Mutex<Option<Instant>>,
-    /// The record stream, and the offset of its next piece.
-    records: tokio::sync::Mutex<Option<(Chunks, u64)>>,
+    /// Locked while a request of the peer runs.
+    records: Mutex<Option<Records>>,
+}
+
+struct Records {
+    chunks: Chunks,
+    /// The last piece and its offset, since a request may arrive twice.
+    last: (u64, Bytes),
+    used: Instant,
 }
 
 impl Pass {
     pub(crate) fn new() -> Arc<Self> {
         let (secret, id) = (retcd_tokens::random_letters(), retcd_tokens::random_id());
-        Arc::new(Pass { secret, id, last_read: Mutex::default(), records: None.into() })
+        Arc::new(Pass { secret, id, records: Mutex::default() })
+    }
+
+    /// When the peer has last used the record stream.
+    pub(crate) fn last_use(&self) -> Option<Instant> {
+        self.records.try_lock().map_or(Some(Instant::now()), |it| it.as_ref().map(|it| it.used))
     }
 
     pub(crate) async fn open(&self, shared: &Shared, message: Message) -> io::Result<own::Opened> {
-        let opened = shared.callbacks().snapshot_source.open(message, Encoding::Records).await?;
-        *self.records.lock().await = Some((opened.chunks, 0));
-        let snapshot = opened.message.snapshot.unwrap_or_default();
-        Ok(own::Opened { id: self.id, bytes: opened.bytes, snapshot, ..Default::default() })
+        let mut records = self.records.lock().await;
+        let OutgoingSnapshot { message, bytes, chunks } =
+            shared.callbacks().snapshot_source.open(message, Encoding::Records).await?;
+        *records = Some(Records { chunks, last: (0, Bytes::new()), used: Instant::now() });
+        let snapshot = message.snapshot.unwrap_or_default();
+        Ok(own::Opened { id: self.id, bytes, snapshot, ..Default::default() })
     }
 
-    /// Returns the piece at `offset`, which is empty at the end. No piece can be read twice.
+    /// Returns the piece at `offset`, which is empty at the end.
     pub(crate) async fn read(&self, offset: u64) -> io::Result<Bytes> {
-        *self.last_read.lock() = Some(Instant::now());
         let mut records = self.records.lock().await;
-        let Some((chunks, next)) = records.as_mut().filter(|(_, next)| *next == offset) else {
+        let Records { chunks, last, used } = records.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        if offset == last.0 + last.1.len() as u64 {
+            *last = (offset, chunks.next().await?.unwrap_or_default());
+        } else if offset != last.0 {
             return Err(io::Error::other("the record stream is at another offset"));
-        };
-        let piece = chunks.next().await?.unwrap_or_default();
-        *next += piece.len() as u64;
-        Ok(piece)
+        }
+        *used = Instant::now();
+        Ok(last.1.clone())
     }
 }
 
@@ -66,7 +82,7 @@ pub(crate) async fn pull(
 ) -> io::Result<(Message, u64)> {
     let caller = Caller::default();
     let open = own::Open { message: offered.clone(), as_records: true, ..Default::default() };
-    let answer = caller.call(shared, (url, PeerRoute::DatabaseOpen), &open, RETRY_TIMEOUT).await;
+    let answer = caller.call(shared, (url, PeerRoute::DatabaseOpen), &open, OPEN_TIMEOUT).await;
     let own::Opened { id, bytes, snapshot, .. } =
         decoded(&answer.map_err(io::Error::other)?).map_err(io::Error::other)?;
     let message = Message { snapshot: Some(snapshot), context: Bytes::new(), ..offered.clone() };
@@ -93,4 +109,25 @@ pub(crate) async fn pull(
     // If the receiver has failed first, its result has the reason.
     let (_, saved) = tokio::join!(forward, shared.callbacks().snapshot_receiver.receive(incoming));
     saved.map(|()| (message, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_last_piece_can_be_read_again() {
+        let (pass, (sender, chunks)) = (Pass::new(), chunks());
+        let records = Records { chunks, last: (0, Bytes::new()), used: Instant::now() };
+        *pass.records.lock().await = Some(records);
+        tokio::spawn(async move {
+            sender.send("ab".into()).await?;
+            sender.send("c".into()).await?;
+            sender.finish().await
+        });
+        for (offset, piece) in [(0, "ab"), (0, "ab"), (2, "c"), (2, "c"), (3, ""), (3, "")] {
+            assert_eq!(pass.read(offset).await.unwrap(), piece);
+        }
+        assert!(pass.read(0).await.is_err());
+    }
 }
