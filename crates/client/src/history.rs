@@ -77,8 +77,10 @@ impl Client {
         let request = HealthCheckRequest { service: format!("{HISTORY_SERVICE}{}", seen.revision) };
         match self.unary(Retry::Repeatable, "/grpc.health.v1.Health/Check", &request).await {
             Ok(HealthCheckResponse { status }) => Ok(status == ServingStatus::NotServing as i32),
-            Err(error) if error.is_transient() => Err(error),
-            Err(_) => Ok(false),
+            Err(Error::Rpc(it)) if matches!(it.code(), Code::NotFound | Code::Unimplemented) => {
+                Ok(false)
+            }
+            Err(error) => Err(error),
         }
     }
 

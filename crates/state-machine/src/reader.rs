@@ -134,9 +134,8 @@ impl Reader {
     /// The revision to which the last [bump](crate::bump) has raised the store, or 0. `None` while
     /// a database is loaded.
     pub fn bumped_revision(&self) -> Option<i64> {
-        let store = self.shared.store.read();
-        let placeholder = store.index.get(&[][..]);
-        (!self.is_reloading()).then(|| placeholder.map_or(0, |it| it.newest.revision().main))
+        let store = (!self.is_reloading()).then(|| self.shared.store.read())?;
+        Some(store.index.get(&[][..]).map_or(0, |it| it.newest.revision().main))
     }
 
     /// Number and size of the stored versions of all keys.

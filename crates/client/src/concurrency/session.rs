@@ -347,8 +347,8 @@ async fn renew(
                 previous.0.advance(&header);
                 previous.1 = renewed;
             }
-            // The next renewal repeats the check.
-            Ok(Err(_)) | Err(_) => {}
+            // An early renewal repeats the check.
+            Ok(Err(_)) | Err(_) => renewals.renew_by(renewed + RENEWAL_INTERVAL_MIN),
         }
         let ttl = Duration::from_secs(reply.ttl.unsigned_abs());
         let margin = RENEWAL_MARGIN.min(ttl.saturating_sub(RENEWAL_INTERVAL_MIN));

@@ -23,7 +23,11 @@ use crate::calls::{Answer, HeaderKind, decode};
 pub(super) async fn check(services: &Services, message: Bytes) -> Result<Answer, RpcError> {
     let mut request: HealthCheckRequest = decode(message)?;
     if let Some(Ok(seen)) = request.service.strip_prefix(HISTORY_SERVICE).map(str::parse::<i64>) {
-        let is_restored = services.reader.bumped_revision().ok_or(RpcError::Timeout)? > seen;
+        // A member that lacks the revision, as an arbiter or a new member does, cannot tell.
+        let Services { node, reader, .. } = services;
+        let has_revision = node.local.profile().holds_keys && reader.revision() >= seen;
+        let bumped = reader.bumped_revision().filter(|_| has_revision);
+        let is_restored = bumped.ok_or(RpcError::Timeout)? > seen;
         let status = if is_restored { ServingStatus::NotServing } else { ServingStatus::Serving };
         return Ok(Answer::message(HeaderKind::None, &response(status)));
     }

@@ -255,4 +255,6 @@ async fn a_member_knows_which_revisions_a_forced_start_has_left_behind() {
         let answer = HealthClient::new(cluster.channel(0)).check(request).await.unwrap();
         assert_eq!(answer.into_inner().status(), status, "{seen}");
     }
+    let unknown = HealthCheckRequest { service: format!("{HISTORY_SERVICE}{}", after + 1) };
+    assert!(HealthClient::new(cluster.channel(0)).check(unknown).await.is_err());
 }
