@@ -192,14 +192,13 @@ impl Member {
                 self.screen_peers().await;
                 publish::publish(node, reader, &self.config).await;
                 required_auth::enable(&self.services).await;
-                if self.has_stored_keys {
-                    self.services.own_data.until_first_compared().await;
-                }
             });
             // Publishing never completes without a quorum. Accept clients after a timeout, so that they get errors instead of hanging.
             let is_ready = tokio::time::timeout(READY_TIMEOUT, &mut ready).await.is_ok();
             if !is_ready {
                 tracing::warn!("timed out waiting for the ready notification");
+            } else if self.has_stored_keys {
+                self.services.own_data.until_first_compared().await;
             }
             accept(clients, &ConnectionLimit::new("clients", shares.clients))?;
             self.supervisor.accepts_clients();

@@ -21,6 +21,7 @@ use retcd_startup::divergence;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
 use retcd_storage_thread::damage;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::{alarm, hashes};
@@ -39,19 +40,21 @@ pub(crate) struct OwnData {
     lineage: Mutex<Lineage>,
     /// The voters that had other data than this member when they were last compared.
     differing: Mutex<Vec<u64>>,
-    /// Fires when the data of the start has been compared or replaced.
+    /// Fires when the data of the start has passed a comparison, or was replaced.
     first_compared: CancellationToken,
+    /// Ends a pause of the check, because the start waits for it.
+    awaited: Notify,
 }
 
 impl OwnData {
     pub(crate) fn new(config: Arc<Config>, node: Node, reader: Reader, is_new: bool) -> Self {
         let lineage = Mutex::new(Lineage::new(is_new));
-        let (differing, first_compared) = Default::default();
-        OwnData { config, node, reader, lineage, differing, first_compared }
+        let (differing, first_compared, awaited) = Default::default();
+        OwnData { config, node, reader, lineage, differing, first_compared, awaited }
     }
 
-    /// Waits for the first comparison after a restart, so that a member that has diverged while it
-    /// was down serves nothing. A hung voter delays this by two election timeouts at most.
+    /// Waits for the first comparison after a restart, so that an outvoted member accepts no client.
+    /// Gives up after two election timeouts.
     pub(crate) async fn until_first_compared(&self) {
         let OwnData { config, reader, .. } = self;
         if !config.feature_gates.is_switched_off(Gate::InitialCorruptCheck)
@@ -59,6 +62,7 @@ impl OwnData {
             && reader.record_totals().1 <= AWAITED_BYTES_MAX
             && self.full_voters().iter().any(|voter| *voter != self.id())
         {
+            self.awaited.notify_one();
             let compared = self.first_compared.cancelled();
             let _ = tokio::time::timeout(2 * config.election_timeout, compared).await;
         }
@@ -98,11 +102,13 @@ pub(crate) async fn check(own: &OwnData) {
         {
             own.lineage.lock().note(&comparison);
             react(own, &comparison).await;
-            own.first_compared.cancel();
+            if comparison.verdict == Verdict::Confirmed || comparison.differing.is_empty() {
+                own.first_compared.cancel();
+            }
         } else if reader.generation() > 0 {
             own.first_compared.cancel();
         }
-        tokio::time::sleep(POLL).await;
+        let _ = tokio::time::timeout(POLL, own.awaited.notified()).await;
     }
 }
 
@@ -251,8 +257,10 @@ impl Environment for OwnData {
         let Some(peer) = reader.member(member).filter(|_| reader.is_retcd(member)) else {
             return false;
         };
+        // A request to a host that is down would hold up the comparison for its whole timeout.
         let limit = node.local.request_timeout();
-        node.membership.client_of(&peer).ask(limit, Client::read_barrier).await.is_ok()
+        node.membership.network().active_since(member).is_some()
+            && node.membership.client_of(&peer).ask(limit, Client::read_barrier).await.is_ok()
     }
 
     async fn hash(&self, member: u64, subject: Subject) -> Result<Answer, Refusal> {

@@ -251,6 +251,20 @@ async fn a_member_that_has_diverged_while_it_was_down_accepts_no_client() {
 }
 
 #[tokio::test]
+async fn a_hung_voter_does_not_hold_up_the_first_comparison() {
+    let mut cluster = Cluster::start(Plan::new(3).with_args(&["--election-timeout=3000"])).await;
+    let leader = cluster.leader().await;
+    let [hung, restarted] = cluster.others(&[leader])[..] else { unreachable!() };
+    client_of(&cluster, restarted).put(put("k", "v")).await.unwrap();
+    cluster.stop(restarted).await;
+    cluster.pause(hung);
+    cluster.start_again(restarted);
+    cluster.process(restarted).expect("serving client traffic", CLUSTER_TIMEOUT);
+    let output = cluster.process(restarted).last_lines(usize::MAX);
+    assert!(output.contains("a majority of the voters has this member's data"), "{output}");
+}
+
+#[tokio::test]
 async fn a_compaction_finds_a_diverged_member_without_an_alarm() {
     let args = [NO_CHECK_AT_START, "--compact-hash-check-time=200ms", "--self-heal=false"];
     let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&args)).await;
