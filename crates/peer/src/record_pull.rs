@@ -47,7 +47,9 @@ impl Pass {
 
     /// When the peer has last used the record stream.
     pub(crate) fn last_use(&self) -> Option<Instant> {
-        self.records.try_lock().map_or(Some(Instant::now()), |it| it.as_ref().map(|it| it.used))
+        self.records
+            .try_lock()
+            .map_or_else(|_| Some(Instant::now()), |it| it.as_ref().map(|it| it.used))
     }
 
     pub(crate) async fn open(&self, shared: &Shared, message: Message) -> io::Result<own::Opened> {
