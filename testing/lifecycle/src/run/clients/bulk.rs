@@ -67,7 +67,8 @@ impl Run {
         Ok(true)
     }
 
-    /// Adds so many entries to the log. They are not in the ledger.
+    /// Adds so many entries to the log, or fewer if a small quota is used up. They are not in the
+    /// ledger.
     pub(in crate::run) async fn write_entries(&mut self, count: usize) -> Outcome {
         const WRITERS: usize = 50;
         let slot = self.any_voter()?;
@@ -81,7 +82,10 @@ impl Run {
                 Ok(())
             });
         }
-        writers.join_all().await.into_iter().collect::<Result<(), Error>>().or_unmet("a put")
+        match writers.join_all().await.into_iter().collect() {
+            Err(Error::Rpc(RpcError::NoSpace)) if self.settings.has(Choice::SmallQuota) => Ok(()),
+            written => written.or_unmet("a put"),
+        }
     }
 
     /// "Database full" in `docs/operate/disk-space.md`.

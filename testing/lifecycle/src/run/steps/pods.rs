@@ -181,6 +181,7 @@ impl Run {
         let gone = self.choose(host, |it| it.kind == Kind::Voter && it.is_working()).await?;
         require(self.tolerates(&[gone]), "a quorum without the host")?;
         require(self.hosts[gone].program != Program::Etcd35, "a member that survives a crash")?;
+        require(!self.has_host(|it| it.program == Program::Etcd34), "members that retcd may join")?;
         self.cover(Choice::TakeAddress);
         let learner = self.create_host(Kind::Learner, Program::Current);
         self.displace(Some(gone));
