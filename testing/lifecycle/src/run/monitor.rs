@@ -11,7 +11,7 @@ use retcd_client::{Client, Get};
 use retcd_testkit::http;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::clients::MARKER;
 use crate::story::Kind;
@@ -155,18 +155,25 @@ async fn expect_page(target: &Target, path: &str, text: &str) -> Result<(), Stri
 }
 
 async fn ask_for_reasons(target: &Target, shared: &Shared) {
+    let mut requests = JoinSet::new();
     loop {
         tokio::time::sleep(5 * PROBE_INTERVAL).await;
+        let mut has_reason = false;
+        while let Some(page) = requests.try_join_next() {
+            has_reason |=
+                page.ok().flatten().is_some_and(|it: String| it.starts_with("HTTP/1.1 503"));
+        }
         if shared.lock().serves {
+            requests.abort_all();
             continue;
         }
-        let has_reason = if target.needs_login {
-            let page = http_get(target.metrics, "/readyz").await;
-            page.is_some_and(|page| page.starts_with("HTTP/1.1 503"))
+        if target.needs_login {
+            // These overlap, since one that succeeds slowly would delay the first that fails.
+            requests.spawn(http_get(target.metrics, "/readyz"));
         } else {
             let status = target.client.with_timeout(PROBE_TIMEOUT).status().await;
-            status.is_ok_and(|status| !status.errors.is_empty())
-        };
+            has_reason |= status.is_ok_and(|status| !status.errors.is_empty());
+        }
         shared.lock().status_has_reason |= has_reason;
     }
 }
