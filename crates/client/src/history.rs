@@ -19,7 +19,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const JUMP_MIN: u128 = 10_000_000;
 /// Half of the fixed step by which a restore raises the revision. It counts after any time.
 const JUMP_CERTAIN: u128 = 500_000_000;
-/// Less than the clock of a restore advances between any two restores.
+/// A restore of a single member adds about 100,000 for each second since the previous restore, so
+/// smaller jumps are taken for writes.
 const JUMP_TO_CHECK: i64 = 10_000;
 
 /// The newest known point of a cluster's history. The default is consistent with any history.

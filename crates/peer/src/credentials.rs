@@ -48,7 +48,7 @@ impl Credential {
 pub(crate) struct Exchange {
     pub(crate) issued: HeaderValue,
     received: Mutex<Option<(HeaderValue, Instant)>>,
-    /// For a peer that cannot be dialed.
+    /// The pass of the running database offer, if the peer has never started.
     pub(crate) pass: Mutex<Weak<Pass>>,
     /// Taken from the response at the peer's URL, because anyone can send a request in its name.
     pub(crate) is_supported: AtomicBool,

@@ -142,10 +142,13 @@ async fn serve(
                 audit(Some(RpcError::PermissionDenied));
                 return Ok(refusal);
             }
-            let opened = match credentials::pass_with_secret(shared, &open.message.context) {
-                _ if !open.as_records => files.open(open).await,
-                Some(pass) => pass.open(shared, open.message).await,
-                None => Err(std::io::Error::other("no record stream was offered")),
+            let opened = if !open.as_records {
+                files.open(open).await
+            } else if let Some(pass) = credentials::pass_with_secret(shared, &open.message.context)
+            {
+                pass.open(shared, open.message).await
+            } else {
+                Err(std::io::Error::other("no record stream was offered"))
             };
             audit(opened.as_ref().err().map(|it| RpcError::other(Code::Aborted, it.to_string())));
             opened.map_or_else(refused, |opened| encoded(&opened))

@@ -129,7 +129,7 @@ impl Reader {
     }
 
     /// The revision to which the last [bump](crate::bump) has raised the store, or 0. `None` while
-    /// a database is loaded.
+    /// the member installs a received database.
     pub fn bumped_revision(&self) -> Option<i64> {
         let store = (!self.is_reloading()).then(|| self.shared.store.read())?;
         Some(store.index.get(&[][..]).map_or(0, |it| it.newest.revision().main))

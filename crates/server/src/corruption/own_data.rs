@@ -43,18 +43,18 @@ pub(crate) struct OwnData {
     /// Fires when the data of the start has passed a comparison, or was replaced.
     first_compared: CancellationToken,
     /// Ends a pause of the check, because the start waits for it.
-    awaited: Notify,
+    wake_up: Notify,
 }
 
 impl OwnData {
     pub(crate) fn new(config: Arc<Config>, node: Node, reader: Reader, is_new: bool) -> Self {
         let lineage = Mutex::new(Lineage::new(is_new));
-        let (differing, first_compared, awaited) = Default::default();
-        OwnData { config, node, reader, lineage, differing, first_compared, awaited }
+        let (differing, first_compared, wake_up) = Default::default();
+        OwnData { config, node, reader, lineage, differing, first_compared, wake_up }
     }
 
-    /// Waits for the first comparison after a restart, so that an outvoted member accepts no client.
-    /// Gives up after two election timeouts.
+    /// Waits for the first comparison after a restart, so that an outvoted member accepts no
+    /// client. Gives up after two election timeouts, and does not wait with much data.
     pub(crate) async fn until_first_compared(&self) {
         let OwnData { config, reader, .. } = self;
         if !config.feature_gates.is_switched_off(Gate::InitialCorruptCheck)
@@ -62,7 +62,7 @@ impl OwnData {
             && reader.record_totals().1 <= AWAITED_BYTES_MAX
             && self.full_voters().iter().any(|voter| *voter != self.id())
         {
-            self.awaited.notify_one();
+            self.wake_up.notify_one();
             let compared = self.first_compared.cancelled();
             let _ = tokio::time::timeout(2 * config.election_timeout, compared).await;
         }
@@ -108,7 +108,7 @@ pub(crate) async fn check(own: &OwnData) {
         } else if reader.generation() > 0 {
             own.first_compared.cancel();
         }
-        let _ = tokio::time::timeout(POLL, own.awaited.notified()).await;
+        let _ = tokio::time::timeout(POLL, own.wake_up.notified()).await;
     }
 }
 

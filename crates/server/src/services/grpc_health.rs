@@ -3,7 +3,7 @@
 //! The status is `SERVING`. With the feature gate `StopGRPCServiceOnDefrag` it is `NOT_SERVING` during a
 //! defragmentation, so that clients switch to other members; calls are served all the same.
 //!
-//! A check of [`QUORUM_SERVICE`] is the client library's probe, and waits for a read barrier. Its
+//! A check of [`QUORUM_SERVICE`] is the client library's probe, and waits for a read barrier. Client
 //! sessions check [`HISTORY_SERVICE`] when the revision has jumped.
 
 use std::pin::Pin;
