@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::names::{CopyName, HistoryName, LogName, Position};
+use crate::names::{COMPLETE, CopyName, HistoryName, LogName, PROBE, Position, part_name};
 use crate::{Error, Store};
 
 /// A copy of the database.
@@ -85,7 +85,7 @@ impl Catalog {
         for object in store.list(&format!("{history}/copies")).await? {
             let Some((state, part)) = object.name.split_once('/') else { continue };
             let Ok(name) = state.parse::<CopyName>() else { continue };
-            if part == crate::copy::PROBE {
+            if part == PROBE {
                 catalog.probes.push((state.to_owned(), object.changed_ms));
                 continue;
             }
@@ -93,8 +93,8 @@ impl Catalog {
             let (copy, is_complete, changed_ms) =
                 copy.or_insert((Copy { name, bytes: 0, parts: 0 }, false, i64::MIN));
             copy.bytes += object.bytes;
-            copy.parts += u32::from(part == crate::copy::part_name(copy.parts));
-            *is_complete |= part == crate::copy::COMPLETE;
+            copy.parts += u32::from(part == part_name(copy.parts));
+            *is_complete |= part == COMPLETE;
             *changed_ms = object.changed_ms.max(*changed_ms);
             times.push(object.changed_ms);
         }

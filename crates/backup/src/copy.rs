@@ -20,15 +20,11 @@ use tokio::sync::watch;
 use tokio_stream::{Stream, StreamExt};
 
 use crate::catalog::Copy;
-use crate::clock::ConfirmedTime;
-use crate::names::{CopyName, HistoryName};
+use crate::names::{COMPLETE, CopyName, HistoryName, PROBE, part_name};
 use crate::section::{self, Head, SectionType};
+use crate::times::ConfirmedTime;
 use crate::{Error, Keys, Manifest, Store};
 
-/// Its part number is the number of parts. Its content is a [`CopyEnd`], or empty before 0.2.3.
-pub(crate) const COMPLETE: &str = "complete";
-/// Written before a copy, so that the database is not read for a store that refuses it.
-pub(crate) const PROBE: &str = "probe";
 /// How long a copy waits for the log. If the log cannot be written, the copy is needed all the more.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,7 +38,7 @@ pub struct Snapshot {
     pub file: Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>,
 }
 
-/// The content of the last object of a copy.
+/// The content of the last object of a copy, which is empty before 0.2.3.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct CopyEnd {
     #[serde(flatten)]
@@ -57,7 +53,7 @@ pub(crate) struct CopyEnd {
 pub(crate) struct CopyTimes {
     /// From right after the copy was begun.
     pub(crate) confirmed: Option<ConfirmedTime>,
-    /// See [`Clock::latest_ms`](crate::clock::Clock::latest_ms).
+    /// The highest time that was confirmed. It is ahead if the clock has been set back.
     pub(crate) latest_ms: i64,
 }
 
@@ -172,10 +168,6 @@ pub(crate) async fn is_complete(
     copy: &CopyName,
 ) -> Result<bool, Error> {
     Ok(store.get(&format!("{history}/copies/{copy}/{COMPLETE}")).await?.is_some())
-}
-
-pub(crate) fn part_name(part: u32) -> String {
-    format!("{part:06}")
 }
 
 /// Makes the database of a copy at `path`.

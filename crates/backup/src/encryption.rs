@@ -7,8 +7,8 @@ use retcd_mutants::{Mutant, is_on};
 
 use crate::catalog::Catalog;
 use crate::head::Slot;
-use crate::names::HistoryName;
-use crate::{Error, Keys, Store, copy, section};
+use crate::names::{COMPLETE, HistoryName};
+use crate::{Error, Keys, Store, section};
 
 /// A member that cannot read the backup must not continue it: the end of the newest encrypted
 /// history with its cluster ID has to open.
@@ -63,7 +63,7 @@ async fn is_encrypted(
     let newest = catalog.log.iter().max_by_key(|object| object.name.last);
     let mut names: Vec<String> = newest.iter().map(|object| object.name.path(history)).collect();
     if let Some(copy) = catalog.copies.last() {
-        names.push(format!("{history}/copies/{}/{}", copy.name, copy::COMPLETE));
+        names.push(format!("{history}/copies/{}/{}", copy.name, COMPLETE));
     }
     names.push(Slot::Latest.name(history));
     if names.len() == 1 {

@@ -1,13 +1,13 @@
 //! Why a backup cannot be written, read or restored as requested.
 
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
 
-use retcd_go_format::time::format_rfc3339;
 use retcd_state_machine::backend::Failure;
 
+use crate::cause::{cause, is_archived, is_refusal};
 use crate::names::HistoryName;
-use crate::plan::{Omission, Pair, Point};
+use crate::plan::Omission;
+use crate::times::{Pair, Point, format_time};
 
 /// Why a backup cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -15,7 +15,7 @@ pub enum Error {
     #[error("{location:?} is not a valid backup location: {reason}")]
     Location { location: String, reason: String },
 
-    #[error("cannot {operation} {name}: {}", crate::store::cause(.source))]
+    #[error("cannot {operation} {name}: {}", cause(.source))]
     Store { operation: &'static str, name: String, source: object_store::Error },
 
     #[error("{name} is damaged: {reason}")]
@@ -183,11 +183,6 @@ pub enum Shortfall {
     OtherHash { revision: i64 },
 }
 
-/// Formats milliseconds since 1970 as RFC 3339.
-pub fn format_time(time_ms: i64) -> String {
-    format_rfc3339(UNIX_EPOCH + Duration::from_millis(u64::try_from(time_ms).unwrap_or_default()))
-}
-
 impl Error {
     /// Whether an object may be intact, and only a key or a permission is lacking.
     pub(crate) fn is_obstacle(&self) -> bool {
@@ -195,11 +190,11 @@ impl Error {
     }
 
     pub(crate) fn is_refusal(&self) -> bool {
-        matches!(self, Error::Store { source, .. } if crate::store::is_refusal(source))
+        matches!(self, Error::Store { source, .. } if is_refusal(source))
     }
 
     pub(crate) fn is_archived(&self) -> bool {
-        matches!(self, Error::Store { source, .. } if crate::store::is_archived(source))
+        matches!(self, Error::Store { source, .. } if is_archived(source))
     }
 
     /// The member must not write, and trying again changes nothing until it is given the key.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use object_store::memory::InMemory;
 
 use crate::Store;
+use crate::cause::cause;
 use crate::names::{CopyName, HistoryName, LogName};
-use crate::store::{cause, profile};
+use crate::store::profile;
 
 /// A store in memory. Objects with invalid names are left out.
 pub async fn store(objects: impl IntoIterator<Item = (String, Vec<u8>)>) -> Store {

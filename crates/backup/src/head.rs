@@ -8,10 +8,10 @@
 use retcd_state_machine::history::{Conflict, HistoryRecord};
 use serde::{Deserialize, Serialize};
 
-use crate::clock::ConfirmedTime;
 use crate::names::{HistoryName, Position};
 use crate::pace::{NUMBERED_HEAD_INTERVAL, Pace};
 use crate::section::{self, SectionType};
+use crate::times::ConfirmedTime;
 use crate::{Error, Keys, Store};
 
 /// What a member knows about its cluster. It is stored in the head and with each copy.
@@ -46,7 +46,7 @@ pub(crate) struct Head {
     pub(crate) proof: Option<Proof>,
     /// The pairs of the last entry. `None` for releases up to 0.2.3.
     pub(crate) confirmed: Option<Vec<ConfirmedTime>>,
-    /// See [`Clock::latest_ms`](crate::clock::Clock::latest_ms).
+    /// The highest time that was confirmed. It is ahead if the clock has been set back.
     pub(crate) latest_ms: i64,
     /// The writer is uploading a copy, of which one part may take long.
     pub(crate) is_copying: bool,

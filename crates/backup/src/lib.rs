@@ -10,7 +10,7 @@
 //! members that write at the same time do no harm, since committed entries are the same everywhere.
 //!
 //! A cluster that is created again, rolled back or cloned has the same ID, but other entries at the
-//! same indexes. It gets a directory of its own ([`HistoryName`], `lineage.rs`).
+//! same indexes. It gets a directory of its own ([`HistoryName`], `writer/lineage.rs`).
 //!
 //! The [planner](plan) decides what can be restored. A [restore] loads a copy and applies the
 //! entries after it, with the same state machine as a member.
@@ -23,16 +23,14 @@
 //! what should be there with the names of what is, and fills a gap with a new copy.
 
 mod catalog;
-mod clock;
+mod cause;
 mod copy;
 mod encryption;
 mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod head;
-mod inspection;
 mod keys;
-mod lineage;
 mod log;
 mod names;
 mod pace;
@@ -44,16 +42,17 @@ mod section;
 #[cfg(test)]
 mod simulation;
 mod store;
-mod tail;
+mod times;
 mod upkeep;
 pub mod writer;
 
 pub use catalog::{Catalog, Copy};
-pub use clock::Clocks;
-pub use error::{Error, Shortfall, format_time};
+pub use error::{Error, Shortfall};
 pub use head::{Manifest, Proof, is_running};
 pub use keys::Keys;
+pub use log::Batch;
 pub use names::{HistoryName, Position};
 pub use place::{BackupLocation, invite};
 pub use store::Store;
-pub use tail::{Batch, Logged, Tail};
+pub use times::{Pair, Point, format_time};
+pub use writer::{Clocks, Logged, Tail};

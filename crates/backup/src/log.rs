@@ -8,11 +8,32 @@ use retcd_api::raftpb::{Entry, EntryType};
 use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::history::HistoryRecord;
 
-use crate::clock::ConfirmedTime;
 use crate::names::{HistoryName, LogName, Position};
 use crate::section::{self, SectionType};
-use crate::tail::{Batch, last_of};
+use crate::times::ConfirmedTime;
 use crate::{Error, Keys, Store};
+
+/// Entries that were applied together.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Batch {
+    /// In milliseconds since 1970.
+    #[prost(int64, tag = "1")]
+    pub time_ms: i64,
+    /// The store's revision after them.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(message, repeated, tag = "3")]
+    pub entries: Vec<Entry>,
+    /// The entries are from before a restart, and may have been acknowledged long before `time_ms`.
+    #[prost(bool, tag = "4")]
+    pub is_late: bool,
+}
+
+/// The last entry of a batch; batches are never empty.
+pub(crate) fn last_of(batch: &Batch) -> Position {
+    let last = batch.entries.last();
+    last.map_or_else(Position::default, |entry| Position { term: entry.term, index: entry.index })
+}
 
 /// The content of a section. Releases up to 0.2.2 wrote only the batches.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -5,6 +5,15 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+/// The last object of a copy. Its part number is the number of parts.
+pub(crate) const COMPLETE: &str = "complete";
+/// Written before a copy, so that the database is not read for a store that refuses it.
+pub(crate) const PROBE: &str = "probe";
+
+pub(crate) fn part_name(part: u32) -> String {
+    format!("{part:06}")
+}
+
 /// A place in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Position {

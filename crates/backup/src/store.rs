@@ -1,9 +1,9 @@
 //! [`Store`]: a directory or a bucket, with the objects of a backup.
 
 mod bucket;
-mod cause;
 mod checksum;
 mod connection;
+mod environment;
 mod privacy;
 pub(crate) mod profile;
 
@@ -21,11 +21,10 @@ use tokio_stream::StreamExt;
 use url::Url;
 
 use crate::Error;
+use crate::cause::cause;
 use crate::names::HistoryName;
-use bucket::Environment;
 use connection::Connection;
-
-pub(crate) use cause::{cause, is_archived, is_refusal};
+use environment::Environment;
 
 const OTHER_KIND: &str = "a directory, s3://, gs:// or az:// is expected";
 /// More names than this come again only from a store that begins its list again and again.

@@ -3,23 +3,16 @@
 use retcd_state_machine::history::HistoryRecord;
 
 use super::{Cursor, Plan, Start};
-use crate::Error;
 use crate::catalog::Copy;
 use crate::head::Head;
 use crate::log::{Check, LogContent};
 use crate::names::Position;
+use crate::{Error, Point};
 
 /// How many unusable objects are read in search of the log's end. With a wrong key, all are.
 const PROBES_MAX: usize = 32;
 /// A head normally has a pair of its own time.
 const PAIR_AGE_MAX_MS: i64 = 10_000;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Point {
-    pub revision: i64,
-    /// Milliseconds since 1970.
-    pub time_ms: i64,
-}
 
 /// A period of which each moment can be restored, up to the next gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,11 +9,11 @@ use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::history::{Fork, HistoryRecord};
 
-use super::{Cursor, Location, Point, Surveyed};
+use super::{Cursor, Location, Surveyed};
 use crate::log::is_about_members;
+use crate::log::last_of;
 use crate::names::{HistoryName, Position};
-use crate::tail::last_of;
-use crate::{Error, format_time};
+use crate::{Error, Point, format_time};
 
 #[derive(Debug, Clone)]
 pub struct Omission {

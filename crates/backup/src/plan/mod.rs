@@ -31,15 +31,15 @@ use std::ops::RangeInclusive;
 
 use retcd_state_machine::history::HistoryRecord;
 
-pub use self::extent::{Extent, Point, Span};
+pub use self::extent::{Extent, Span};
 pub use self::forks::{End, Omission};
 pub use self::location::{Location, Surveyed};
 pub(crate) use self::objects::Cursor;
-pub use self::time::{Bracket, Pair};
+pub use self::time::Bracket;
 use crate::catalog::{Catalog, Copy};
 use crate::head::{Head, Manifest, Proof, Slot};
 use crate::names::{CopyName, HistoryName, LogName, Position};
-use crate::{Error, Keys, Store};
+use crate::{Error, Keys, Point, Store};
 
 /// What one history can restore.
 pub struct Plan<'a> {

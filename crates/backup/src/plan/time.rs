@@ -7,7 +7,7 @@
 //!                                         └ result, by the time at which it was applied
 //! ```
 //!
-//! The two [pairs](crate::clock) around the target are its *bracket*. The result is certain if no
+//! The two [pairs](crate::Pair) around the target are its *bracket*. The result is certain if no
 //! entry between them changes the data. Otherwise the bracket must be narrow, which bounds the
 //! error. The search then reads on to the next copy, since a clock that was set back shows the
 //! target a second time.
@@ -20,35 +20,13 @@ use retcd_mutants::{Mutant, is_on};
 
 use super::{Cursor, Plan, Start};
 use crate::catalog::Copy;
-use crate::clock::{ConfirmedTime, SKEW_MAX_MS};
 use crate::log::{LogContent, is_about_members};
 use crate::names::Position;
-use crate::{Error, Shortfall, format_time};
+use crate::times::{ConfirmedTime, Pair, SKEW_MAX_MS};
+use crate::{Error, Shortfall};
 
 /// Four intervals between pairs.
 const BRACKET_MAX_MS: i64 = 2000;
-
-/// A state of the cluster, and a time at which it was the current one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pair {
-    pub index: u64,
-    pub revision: i64,
-    /// Milliseconds since 1970.
-    pub time_ms: i64,
-    pub is_confirmed: bool,
-}
-
-impl std::fmt::Display for Pair {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "revision {} (entry {}) at {}",
-            self.revision,
-            self.index,
-            format_time(self.time_ms)
-        )
-    }
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bracket {

@@ -17,8 +17,8 @@ pub use self::deletion::Deleted;
 use self::deletion::last_deletion;
 use self::replay::{State, no_start, replay};
 use crate::names::{HistoryName, Position};
-use crate::plan::{Bracket, Location, Plan, Point, Surveyed, Target};
-use crate::{Error, Manifest, Proof, Shortfall, format_time};
+use crate::plan::{Bracket, Location, Plan, Surveyed, Target};
+use crate::{Error, Manifest, Point, Proof, Shortfall, format_time};
 
 /// Where a restore keeps its files.
 #[derive(Clone, Copy)]

@@ -11,8 +11,8 @@ use retcd_storage::backend::LmdbBackend;
 use super::{Deleted, Work};
 use crate::log::is_about_members;
 use crate::names::Position;
-use crate::plan::{Cursor, Plan, Point, Start, Target};
-use crate::{Batch, Error, Proof, Shortfall, copy};
+use crate::plan::{Cursor, Plan, Start, Target};
+use crate::{Batch, Error, Point, Proof, Shortfall, copy};
 
 /// The state at the target, or as close to it as the backup allows.
 pub(super) struct State<'k> {

@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 
 use self::faulty_store::{Faults, FaultyStore};
+use crate::names::COMPLETE;
 use crate::plan::{Cursor, Location, Start, Target};
 use crate::writer::{Member, Memory, Retention, Settings, Snapshot, Status, Writer};
 use crate::{
@@ -376,7 +377,7 @@ fn what_a_store_has_lost_is_replaced_at_once() {
 
 #[test]
 fn a_copy_that_has_lost_an_object_is_replaced() {
-    for object in ["000000", copy::COMPLETE] {
+    for object in ["000000", COMPLETE] {
         simulate(async {
             let mut cluster = Cluster::new();
             cluster.start(1, &[]).await;

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +18,10 @@ use object_store::{
 use retcd_api::resolver;
 use url::Url;
 
-use super::cause::cause;
 use super::checksum::WithMd5;
+use super::environment::Environment;
 use super::profile::Profile;
+use crate::cause::cause;
 
 /// How long a request is repeated that fails for a moment. A member that writes a backup tries again later anyway.
 const RETRY: Duration = Duration::from_secs(10);
@@ -32,39 +32,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Loopback, and the addresses at which a cloud tells machines their identity. Proxies do not reach these.
 const NEVER_BY_PROXY: &str = "localhost,127.0.0.0/8,::1,169.254.0.0/16,metadata.google.internal";
-
-/// The variables that are set. Empty ones count as missing, since templates of services often leave them so.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Environment(BTreeMap<String, String>);
-
-impl Environment {
-    pub(super) fn of_process() -> Self {
-        let variables = std::env::vars_os();
-        Environment::new(variables.filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        }))
-    }
-
-    pub(super) fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
-        let variables = variables.into_iter();
-        // Secrets that come from files often end with a line break.
-        let trimmed = variables.map(|(name, value)| (name, value.trim().to_owned()));
-        Environment(trimmed.filter(|(_, value)| !value.is_empty()).collect())
-    }
-
-    /// The first of these variables that is set.
-    pub(super) fn first(&self, names: &[&str]) -> Option<&str> {
-        names.iter().find_map(|name| self.0.get(*name)).map(String::as_str)
-    }
-
-    /// The settings that `object_store` knows by the names of variables.
-    fn settings<K: FromStr>(&self, prefix: &str) -> impl Iterator<Item = (K, &str)> {
-        let variables = self.0.iter().filter(move |(name, _)| name.starts_with(prefix));
-        variables.filter_map(|(name, value)| {
-            Some((name.to_ascii_lowercase().parse().ok()?, value.as_str()))
-        })
-    }
-}
 
 /// Returns `None` if the URL is of another kind.
 pub(super) fn open(

@@ -9,7 +9,7 @@ use object_store::ObjectStore;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::cause::is_about_credentials;
+use crate::cause::is_about_credentials;
 
 /// Building a client reads files, and may ask for a new token.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(5);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use object_store::aws::AmazonS3ConfigKey;
 
-use super::bucket::Environment;
+use super::environment::Environment;
 
 /// Variables by which a service gives credentials to its programs. They come before profiles.
 const OTHER_SOURCES: [&str; 3] = [

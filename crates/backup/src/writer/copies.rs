@@ -10,10 +10,10 @@ use tokio_stream::StreamExt;
 
 use super::{Member, Memory, Writer};
 use crate::Error;
-use crate::clock::ConfirmedTime;
 use crate::copy::{self, CopyEnd, CopyTimes, Snapshot};
 use crate::names::{CopyName, HistoryName};
 use crate::place::{self, Sight};
+use crate::times::ConfirmedTime;
 
 /// How long the cluster may take to remember something.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);

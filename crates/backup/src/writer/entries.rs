@@ -4,11 +4,12 @@ use std::sync::atomic::Ordering;
 
 use prost::Message;
 
+use super::tail::Next;
 use super::{CONFIRMATION_TIMEOUT, Member, Settings, Writer};
+use crate::log::last_of;
 use crate::log::{Check, LogContent, LogReader};
 use crate::names::LogName;
 use crate::section::{self, SectionType};
-use crate::tail::{Next, last_of};
 use crate::{Batch, Error};
 
 /// The most bytes of entries in one object.

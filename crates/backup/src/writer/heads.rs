@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::lineage;
 use super::{CONFIRMATION_TIMEOUT, Member, UPKEEP_PAUSES, Writer};
 use crate::head::{self, Head, Slot};
-use crate::lineage;
 use crate::pace::NUMBERED_HEAD_INTERVAL;
 use crate::place::Sight;
 use crate::{Error, Proof};

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::inspection::{Finding, Inspection, inspect};
 use super::{INSPECTION_INTERVAL, LOSS_PAUSES, Member, Writer};
 use crate::Error;
-use crate::inspection::{Finding, Inspection, inspect};
 use crate::upkeep::{Garbage, Policy, Upkeep};
 
 impl<M: Member> Writer<M> {

@@ -7,9 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use retcd_state_machine::backend::Size;
 
-use super::{Retention, Snapshot};
-use crate::tail::Logged;
-use crate::{Clocks, Error, Keys, Manifest, Proof};
+use super::tail::Logged;
+use crate::copy::Snapshot;
+use crate::upkeep::Retention;
+use crate::{Error, Keys, Manifest, Proof};
 
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -33,6 +34,14 @@ pub struct Memory {
     pub was_mounted: bool,
     /// Members have not said yet whether they have a key.
     pub is_partial: bool,
+}
+
+/// What the clocks show at one moment, in milliseconds since 1970.
+#[derive(Debug, Clone)]
+pub struct Clocks {
+    pub own_ms: i64,
+    /// One for each voter, including this member if it is one. `None` if it is unknown.
+    pub voters_ms: Vec<Option<i64>>,
 }
 
 /// What the writer needs of its member.

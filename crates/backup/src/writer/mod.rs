@@ -6,14 +6,18 @@
 //! The writer believes no answer of the store for long. Each turn it looks whether the directory is still the same one, and once a minute
 //! whether the names in the store are those of what it has written (`Inspection`).
 
+mod clock;
 mod copies;
 mod entries;
 mod heads;
+mod inspection;
+mod lineage;
 mod location;
 mod maintenance;
 mod member;
 mod neighbours;
 mod problems;
+mod tail;
 mod takeover;
 
 use std::pin::pin;
@@ -25,20 +29,20 @@ use retcd_mutants::{Mutant, is_on};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::clock::Clock;
 use self::copies::Copying;
 use self::heads::Heads;
+use self::inspection::Inspection;
 use self::neighbours::Neighbours;
-use crate::clock::Clock;
-use crate::inspection::Inspection;
 use crate::names::{HistoryName, Position};
 use crate::pace::Pace;
 use crate::place::{BackupLocation, Sight};
 use crate::retry::Retry;
-use crate::tail::Tail;
 use crate::upkeep::{Findings, Leftovers};
 use crate::{Error, Store};
 
-pub use self::member::{Member, Memory, Settings, Status};
+pub use self::member::{Clocks, Member, Memory, Settings, Status};
+pub use self::tail::{Logged, Tail};
 pub use crate::copy::Snapshot;
 pub use crate::upkeep::Retention;
 

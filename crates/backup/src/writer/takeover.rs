@@ -7,13 +7,13 @@ use retcd_api::raftpb::Entry;
 use tokio::time::Instant;
 
 use super::heads::Heads;
+use super::lineage::{self, Found};
 use super::neighbours::Neighbours;
+use super::tail::Next;
 use super::{INSPECTION_INTERVAL, Member, Writer};
 use crate::catalog::{Catalog, LogObject};
 use crate::head::{Head, Slot};
-use crate::lineage::{self, Found};
 use crate::names::{HistoryName, LogName, Position};
-use crate::tail::Next;
 use crate::upkeep::Findings;
 use crate::{Copy, Error, encryption};
 

@@ -1,7 +1,7 @@
 //! `backup list` and `backup init`, and the flags and warnings of all commands that read a backup.
 
-use retcd_backup::plan::{Location, Point, Span, Surveyed};
-use retcd_backup::{HistoryName, Keys, Store, format_time};
+use retcd_backup::plan::{Location, Span, Surveyed};
+use retcd_backup::{HistoryName, Keys, Point, Store, format_time};
 use retcd_command_line::table::draw;
 use retcd_command_line::units::size;
 use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation, write_out};

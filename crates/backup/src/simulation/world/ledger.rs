@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::cluster::{Cluster, State};
-use crate::names::{CopyName, HistoryName, LogName};
+use crate::names::{COMPLETE, CopyName, HistoryName, LogName, PROBE};
 use crate::restore::Moment;
+use crate::section;
 use crate::simulation::faulty_store::{Change, FaultyStore};
 use crate::writer::{Retention, Settings};
-use crate::{copy, section};
 
 /// How long the removals may take that follow the check of their replacement.
 const CHECK_LASTS_MS: i64 = 60_000;
@@ -99,11 +99,11 @@ impl Ledger {
                 (["log", log], None) => {
                     objects.log.remove(&log.parse().unwrap());
                 }
-                (["copies", copy, part], _) if *part != copy::PROBE => {
+                (["copies", copy, part], _) if *part != PROBE => {
                     let parts = objects.copies.entry(copy.parse().unwrap()).or_default();
                     let until_ms = until_ms.filter(|_| *parts == [Some(true); 2]);
                     objects.checked_copies.extend(until_ms.map(|it| (copy.parse().unwrap(), it)));
-                    parts[usize::from(*part == copy::COMPLETE)] = is_intact;
+                    parts[usize::from(*part == COMPLETE)] = is_intact;
                 }
                 _ => {}
             }

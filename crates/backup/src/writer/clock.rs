@@ -10,53 +10,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use retcd_mutants::{Mutant, is_on};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::Tail;
-use crate::writer::Member;
+use super::member::{Clocks, Member};
+use super::tail::Tail;
+use crate::times::{ConfirmedTime, SKEW_MAX_MS};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// After a failure. The first pair after a start should precede the first write.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Clocks that differ by less agree, and a smaller step of a clock is no jump.
-pub(crate) const SKEW_MAX_MS: i64 = 2000;
-
-/// The state after the entry `index` has every write that was acknowledged before `time_ms`, and
-/// none that was made after [`end_ms`](Self::end_ms).
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct ConfirmedTime {
-    #[prost(uint64, tag = "1")]
-    pub(crate) index: u64,
-    /// When the read began, in milliseconds since 1970.
-    #[prost(int64, tag = "2")]
-    pub(crate) time_ms: i64,
-    #[prost(uint32, tag = "3")]
-    pub(crate) took_ms: u32,
-    /// The time to which the clock last jumped while the member ran, or 0.
-    #[prost(int64, tag = "4")]
-    pub(crate) jump_ms: i64,
-}
-
-impl ConfirmedTime {
-    pub(crate) fn at(index: u64, time_ms: i64) -> Self {
-        ConfirmedTime { index, time_ms, ..Self::default() }
-    }
-
-    pub(crate) fn end_ms(self) -> i64 {
-        self.time_ms.saturating_add(self.took_ms.into())
-    }
-}
-
-/// What the clocks show at one moment, in milliseconds since 1970.
-#[derive(Debug, Clone)]
-pub struct Clocks {
-    pub own_ms: i64,
-    /// One for each voter, including this member if it is one. `None` if it is unknown.
-    pub voters_ms: Vec<Option<i64>>,
-}
-
 impl Clocks {
     /// The time that a quorum agrees on. The member's own clock is preferred, as it is more exact.
     fn agreed_ms(&self) -> Option<i64> {

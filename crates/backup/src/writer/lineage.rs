@@ -7,14 +7,14 @@
 
 use retcd_api::raftpb::Entry;
 
+use super::member::Member;
+use super::tail::Tail;
 use crate::catalog::Catalog;
 use crate::encryption::check_key;
 use crate::head::{Head, Slot};
 use crate::log::{Check, LogReader};
 use crate::names::HistoryName;
 use crate::plan::Plan;
-use crate::tail::Tail;
-use crate::writer::Member;
 use crate::{Error, Keys, Store};
 
 /// The histories of a cluster; the newest one comes last.

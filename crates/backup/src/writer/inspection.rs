@@ -1,9 +1,10 @@
 //! [`Inspection`]: compares what a writer believes to have stored with what can be restored.
 
+use super::lineage;
+use super::member::Member;
 use crate::names::{HistoryName, Position};
 use crate::plan::Plan;
-use crate::writer::Member;
-use crate::{Catalog, Error, Keys, Store, lineage};
+use crate::{Catalog, Error, Keys, Store};
 
 pub(crate) struct Inspection {
     /// How far the writer believed a restore to come.

@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 use retcd_api::raftpb::Entry;
 use tokio::time::Instant;
 
-use crate::clock::ConfirmedTime;
+use crate::log::{Batch, last_of};
 use crate::names::Position;
+use crate::times::ConfirmedTime;
 
 /// The default limit of the entries that wait. Beyond it the oldest are dropped, and the backup goes
 /// on with a new copy of the database.
@@ -25,22 +26,6 @@ const ENTRY_BYTES: usize = 64;
 
 /// An entry in the log with its term, or the term alone of the one before all that are there.
 pub type Logged = (u64, Option<Entry>);
-
-/// Entries that were applied together.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Batch {
-    /// In milliseconds since 1970.
-    #[prost(int64, tag = "1")]
-    pub time_ms: i64,
-    /// The store's revision after them.
-    #[prost(int64, tag = "2")]
-    pub revision: i64,
-    #[prost(message, repeated, tag = "3")]
-    pub entries: Vec<Entry>,
-    /// The entries are from before a restart, and may have been acknowledged long before `time_ms`.
-    #[prost(bool, tag = "4")]
-    pub is_late: bool,
-}
 
 /// The commit thread puts entries in, and the backup takes them out.
 #[derive(Debug)]
@@ -306,12 +291,6 @@ impl Entries {
         let batch = self.batches.partition_point(|batch| last_of(batch).index < position.index);
         self.batches.get(batch).and_then(in_batch).unwrap_or(false)
     }
-}
-
-/// The last entry of a batch; batches are never empty.
-pub(crate) fn last_of(batch: &Batch) -> Position {
-    let last = batch.entries.last();
-    last.map_or_else(Position::default, |entry| Position { term: entry.term, index: entry.index })
 }
 
 fn bytes_of(entries: &[Entry]) -> usize {
