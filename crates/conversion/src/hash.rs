@@ -11,9 +11,9 @@ use crate::buckets::TRIM_BYTES;
 /// # Errors
 /// Damage; I/O; `is_cancelled` has returned true.
 pub fn hash_pinned(state: &Pinned, is_cancelled: &dyn Fn() -> bool) -> Result<StateHash, Failure> {
-    state_hash(&|bucket, visit| {
+    state_hash(&|bucket, from, visit| {
         let (mut touched_bytes, mut outcome) = (0, Ok(()));
-        state.scan(bucket, &[], &mut |key, value| {
+        state.scan(bucket, from, &mut |key, value| {
             touched_bytes += key.len() + value.len();
             if touched_bytes >= TRIM_BYTES {
                 touched_bytes = 0;

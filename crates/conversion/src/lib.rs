@@ -39,7 +39,6 @@ mod restore;
 mod rewrite;
 mod rollback;
 mod sample;
-mod snapshot_hash;
 mod stored_file;
 #[cfg(test)]
 mod tests;

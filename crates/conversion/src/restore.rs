@@ -15,7 +15,7 @@ use retcd_state_machine::cluster::Member;
 use retcd_state_machine::history::{Fork, HistoryRecord};
 use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::{self, Bucket, cluster, meta};
-use retcd_state_machine::state_hash::StateHash;
+use retcd_state_machine::state_hash::{ScanBucket, StateHash, StateHasher};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
@@ -25,7 +25,6 @@ use retcd_storage::wal::{self, EntryRef, Wal, history_mark};
 
 use crate::adopt::sync_dir;
 use crate::check::REVISION_MAX;
-use crate::snapshot_hash::SnapshotHash;
 use crate::{Error, Membership, applied_index, buckets, hash_pinned};
 
 /// The term of the first entries.
@@ -58,12 +57,13 @@ pub fn restore(
     let snap_dir = to.snap_dir();
     RealFs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
     let mut loader = Loader::create(&to.backend_path(), &Options::with_keys(keys))?;
-    let mut hash = SnapshotHash::begin(snapshot)?;
+    let scan: ScanBucket<'_> = &|bucket, from, visit| snapshot.scan(bucket, from, visit);
+    let mut hash = StateHasher::begin(scan)?;
     let found = buckets::check_and_visit(snapshot, is_kept, |item| {
         hash.add(item);
         Ok(loader.add(item)?)
     })?;
-    let hashed = hash.finish(snapshot)?;
+    let hashed = hash.finish(scan)?;
     // As in etcd, a step counts from the newest stored record.
     let newest = found.revision.main;
     let bumped = bump.map(|bump| check_bump(newest, bump.above(newest))).transpose()?;

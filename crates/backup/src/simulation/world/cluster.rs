@@ -340,7 +340,7 @@ impl Member for SimulatedMember {
 
     async fn hash(&self) -> Result<Proof, Error> {
         let node = &self.shared.lock().nodes[self.id];
-        let hashed = state_hash(&|bucket, visit| node.backend.scan(bucket, &[], visit))?;
+        let hashed = state_hash(&|bucket, from, visit| node.backend.scan(bucket, from, visit))?;
         Ok(Proof { position: node.position, revision: hashed.revision, hash: hashed.hash })
     }
 
