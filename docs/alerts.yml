@@ -65,6 +65,5 @@ groups:
         annotations: {summary: "{{ $labels.instance }} reports that the backup lags by more than a minute"}
       - alert: EtcdBackupNeedsAttention
         expr: retcd_backup_has_problem{job="etcd"} == 1
-        for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports a problem with the backup"}

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import count
 from typing import Any
 
@@ -52,6 +53,16 @@ class Clients:
         wait_until("the watch has caught up", lambda: counter["version"] in self._watched_versions())
         versions = self._watched_versions()
         assert versions == list(range(1, len(versions) + 1)), f"the watch has missed or repeated events: {versions}"
+
+    def check_interrupted(self) -> None:
+        """The cluster was replaced by one without the lock. The clients have noticed, and have not gone on in silence."""
+        for name in "holder", "watch":
+            wait_until(f"the {name} has exited", partial(self._host.succeeds, f"! kill -0 {self._pids[name]}"))
+        assert "compacted" in self._output("watch"), self._output("watch")[-1000:]
+        versions = self._watched_versions()
+        assert versions == list(range(1, len(versions) + 1)), f"the watch has missed or repeated events: {versions}"
+        assert "holds" not in self._output("waiter"), "the lock has passed on in a cluster that lacks its queue"
+        self.kill()
 
     def release(self) -> None:
         """The lock passes to the waiter, and the instance leaves with its lease."""

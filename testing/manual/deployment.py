@@ -1,7 +1,12 @@
 """Steps on the production cluster that several scenarios share."""
 
+import json
+import re
 import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
+from clients import LOCK, Clients
 from hosts import wait_until
 from lab import MEMBERS, Lab
 from pages import BACKUP, PRODUCTION, RECOVERY
@@ -24,17 +29,59 @@ def deploy(lab: Lab) -> None:
     lab.check()
 
 
-def revision(lab: Lab) -> int:
-    return int(lab.ask_json("m1", "get any")["header"]["revision"])
+def revision(lab: Lab, member: str = "m1") -> int:
+    return int(lab.ask_json(member, "get any")["header"]["revision"])
 
 
-def wait_for_backup(lab: Lab) -> None:
-    newest = revision(lab)
-    wait_until("the backup has all writes", lambda: f" {newest} │" in lab.follow(BACKUP.under("Verify"), on=["m1"]))
+def wait_for_backup(lab: Lab, member: str = "m1") -> None:
+    newest = revision(lab, member)
+    [block] = BACKUP.under("Verify")
+    command = block.commands.splitlines()[0].replace("-w table", "-w json")
+    wait_until("the backup has all writes", lambda: any(it["to"]["revision"] >= newest for it in json.loads(lab[member].type(f"{command} 2>/dev/null"))))
 
 
-def rebuild(lab: Lab, source: str, old_revision: int) -> None:
-    lab.follow(RECOVERY.under("1.", "2.", source, "3.", "4."))
+def save_outdated_snapshot(lab: Lab) -> None:
+    """The wrong source of a first attempt. It lacks the write of the next `check`."""
+    lab.ask("m1", "snapshot save outdated.db")
     lab.check()
-    # The revision follows the clock, and the last restore was more than a second ago.
-    assert revision(lab) > max(old_revision + 100_000, 10**12)
+
+
+def provide_snapshot(lab: Lab, snapshot: str, *names: str) -> None:
+    for name in names:
+        shutil.copy(lab.workstation.file(snapshot), lab[name].file("snapshot.db"))
+
+
+def rebuild_from_outdated_snapshot(lab: Lab) -> None:
+    provide_snapshot(lab, "outdated.db", "m1")
+    lab.follow(RECOVERY.under("2.", "From a snapshot", "3.", "4."))
+
+
+@contextmanager
+def second_attempt(lab: Lab, original: Clients, first_attempt: Callable[[Lab], None] = rebuild_from_outdated_snapshot) -> Iterator[None]:
+    """After step 1, rebuilds from the wrong source and starts over. The enclosed steps rebuild from the right one."""
+    first_attempt(lab)
+    assert not lab.acknowledged <= set(lab.ask("m2", "get --prefix app/data/ --keys-only").split())
+    original.check_interrupted()
+    clients, seen = lab.clients(), revision(lab)
+    wait_for_backup(lab)
+    lab.follow(RECOVERY.under("Start over"))
+    yield
+    lab.check()
+    assert revision(lab) > seen + 100_000
+    clients.check_interrupted()
+    # The original lock is restored with its lease, and expires.
+    wait_until("the lock is free", lambda: not lab.ask("m1", f"get --prefix {LOCK}/"))
+    with lab.undisturbed():
+        delete_old_data(lab, "m1")
+
+
+def delete_old_data(lab: Lab, member: str, names: Sequence[str] = MEMBERS) -> None:
+    wait_for_backup(lab, member)
+    directories, find, delete = RECOVERY.under("5.")
+    lab.follow([directories], on=names)
+    former = re.findall(r"(?m)^former cluster (\S+):", lab.follow([find], on=[member]))
+    assert former, "verify names no former cluster"
+    for cluster in former:
+        lab.follow([delete], on=[member], FORMER=cluster)
+    nightly = lab.follow(BACKUP.under("Verify"), on=[member])
+    assert "former" not in nightly and "warn" not in nightly, nightly

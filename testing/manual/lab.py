@@ -12,7 +12,7 @@ from pathlib import Path
 from threading import Event
 from typing import Any
 
-from clients import undisturbed
+from clients import Clients, undisturbed
 from hosts import ADDRESSES, Host, wait_until
 from network import Network
 from pages import Block
@@ -83,6 +83,9 @@ class Lab:
         if is_acknowledged:
             self.acknowledged.add(key)
         return is_acknowledged
+
+    def clients(self) -> Clients:
+        return Clients(self.workstation, self.etcdctl("app", *MEMBERS))
 
     def undisturbed(self, members: Sequence[str] = MEMBERS) -> AbstractContextManager[None]:
         """Keeps the application's lock, registration and watch running, and checks them."""

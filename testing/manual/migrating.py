@@ -6,10 +6,10 @@ import shutil
 
 import control_plane
 from clients import undisturbed
-from deployment import configure, rebuild, revision
+from deployment import configure, provide_snapshot, second_attempt
 from hosts import ADDRESSES, wait_until
 from lab import MEMBERS, Lab
-from pages import BOOTSTRAP, CHECK, CHECKLIST, MIXED, PRODUCTION, SHADOW, STATIC_PODS, VERSIONS
+from pages import BOOTSTRAP, CHECK, CHECKLIST, MIXED, PRODUCTION, RECOVERY, SHADOW, STATIC_PODS, VERSIONS
 from transcript import assert_resembles
 
 
@@ -74,7 +74,7 @@ def migration(lab: Lab) -> None:
         report = lab["m1"].type(f"/opt/retcd/usr/bin/{CHECK.sample('Pre-flight', 'sh')}")
         assert_resembles(CHECK.sample("Pre-flight"), report)
         shutil.copy(lab["m1"].file("snapshot.db"), lab.workstation.file("snapshot.db"))
-        in_snapshot, snapshot_revision = set(lab.acknowledged), revision(lab)
+        in_snapshot = set(lab.acknowledged)
         try_shadow(lab)
 
         refuse_lost_hold(lab)
@@ -97,9 +97,12 @@ def migration(lab: Lab) -> None:
     lab.destroy(*MEMBERS)
     configure(lab, *MEMBERS)
     lab.follow(PRODUCTION.under("3.", "4."))
-    shutil.copy(lab.workstation.file("snapshot.db"), lab["m1"].file("snapshot.db"))
-    lab.acknowledged = in_snapshot
-    rebuild(lab, "From a snapshot", snapshot_revision)
+    lab.ask("m1", "snapshot save outdated.db")
+    clients, lab.acknowledged = lab.clients(), in_snapshot
+    lab.follow(RECOVERY.under("1."))
+    with second_attempt(lab, clients):
+        provide_snapshot(lab, "snapshot.db", "m1")
+        lab.follow(RECOVERY.under("2.", "From a snapshot", "3.", "4."))
 
 
 def static_pods(lab: Lab) -> None:

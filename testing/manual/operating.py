@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 from clients import undisturbed
-from deployment import configure, copy_archives, deploy
+from deployment import configure, copy_archives, delete_old_data, deploy
 from hosts import ADDRESSES, TIMEOUT_SECONDS, wait_until
 from lab import MEMBERS, Lab
 from pages import (
@@ -65,6 +65,7 @@ def stand_by(lab: Lab) -> None:
     with lab.undisturbed(["m4"]):
         lab.follow(STANDBY.under("Grow back"))
     lab.check(["m2", "m3", "m4"])
+    delete_old_data(lab, "m4", ["m2", "m3", "m4"])
 
 
 def monitor(lab: Lab) -> None:

@@ -2,8 +2,8 @@
 
 import shutil
 
-from clients import LOCK, Clients
-from deployment import configure, deploy, rebuild, revision, wait_for_backup
+from clients import LOCK
+from deployment import configure, deploy, provide_snapshot, revision, save_outdated_snapshot, second_attempt, wait_for_backup
 from hosts import wait_until
 from lab import MEMBERS, Lab
 from pages import ENCRYPTION, RECOVERY, VARIANTS
@@ -20,12 +20,26 @@ def recovery(lab: Lab) -> None:
         lab.follow(RECOVERY.under("Replace a member"))
     lab.check()
 
-    for lost, source in (["m2", "m3"], "From surviving"), (["m1", "m2", "m3"], "From the continuous"):
-        wait_for_backup(lab)
-        before = revision(lab)
-        lab.destroy(*lost)
-        configure(lab, *lost)
-        rebuild(lab, source, before)
+    save_outdated_snapshot(lab)
+    clients = lab.clients()
+    lab.destroy("m2", "m3")
+    configure(lab, "m2", "m3")
+    lab.follow(RECOVERY.under("1."))
+    with second_attempt(lab, clients):
+        lab.follow(RECOVERY.under("2.", "From surviving", "3.", "4."))
+
+    clients, cluster = lab.clients(), lab.ask_json("m1", "get any")["header"]["cluster_id"]
+    wait_for_backup(lab)
+    lab.destroy(*MEMBERS)
+    configure(lab, *MEMBERS)
+    lab.follow(RECOVERY.under("1.", "Check the backup"))
+    with second_attempt(lab, clients):
+        lab.follow(RECOVERY.under("2."))
+        [restore] = RECOVERY.under("From the continuous")
+        choices = lab["m1"].type(f"! {{ {restore.commands} }}").splitlines()
+        [command] = (line for line in choices if line.endswith(f"--cluster {cluster:x}"))
+        lab["m1"].type(command)
+        lab.follow(RECOVERY.under("3.", "4."))
     lab.ask("m1", "doctor")
 
 
@@ -38,7 +52,7 @@ def restore_keys(lab: Lab) -> None:
 
     for recipe in "A deleted prefix", "Point-in-time":
         # The deleted state has a lock and a registration, which must not return beside the new ones.
-        former = Clients(lab.workstation, lab.etcdctl("app", *MEMBERS))
+        former = lab.clients()
         former.kill()
         assert LOCK in lab.ask("m1", "del --prefix app/ --prev-kv")
         if recipe == "Point-in-time":
@@ -62,14 +76,23 @@ def release_lock(lab: Lab) -> None:
         lab["m1"].type("wait $waiter")
 
 
+def rebuild_without_join(lab: Lab, snapshot: str, token: str) -> None:
+    provide_snapshot(lab, snapshot, *MEMBERS)
+    lab.follow(VARIANTS.under("Rebuild without"), TOKEN=token)
+    for name in MEMBERS:
+        lab[name].type("until etcdctl endpoint health --cluster; do sleep 1; done")
+
+
 def recovery_variants(lab: Lab) -> None:
     deploy(lab)
+    save_outdated_snapshot(lab)
+    clients = lab.clients()
     lab.ask("m1", "snapshot save snapshot.db")
     for name in MEMBERS:
-        shutil.copy(lab.workstation.file("snapshot.db"), lab[name].file("snapshot.db"))
         lab[name].type("sed -i 's/^ETCD_JOIN/#&/' /etc/default/etcd")
-    lab.follow(RECOVERY.under("1.") + VARIANTS.under("Rebuild without"))
-    lab.check()
+    lab.follow(RECOVERY.under("1."))
+    with second_attempt(lab, clients, lambda lab: rebuild_without_join(lab, "outdated.db", "first")):
+        rebuild_without_join(lab, "snapshot.db", "second --bump-revision 2000000000 --mark-compacted")
     for name in MEMBERS:
         lab[name].type("sed -i 's/^#ETCD_JOIN/ETCD_JOIN/' /etc/default/etcd")
 
@@ -84,10 +107,12 @@ def recovery_variants(lab: Lab) -> None:
         if recover is not plain:
             lab.follow(ENCRYPTION.under("Encryption at rest"))
             shutil.copy(lab["m2"].file("/etc/etcd/data.key"), lab["m1"].file("m2.key"))
+        clients = lab.clients()
         lab["m1"].type("systemctl stop etcd; rm -rf m2-data")
         wait_until("there is a write that m1 lacks", lambda: lab.try_put("m2"))
         lab["m2"].type("systemctl kill --signal KILL etcd")
-        lab.follow([merge_wal, *RECOVERY.under("1.", "2."), pack])
-        shutil.copy(lab["m2"].file("m2-data.tar"), lab["m1"].file("m2-data.tar"))
-        lab.follow([recover, *RECOVERY.under("3.", "4."), separate_wal])
-        lab.check()
+        lab.follow([merge_wal, *RECOVERY.under("1.")])
+        with second_attempt(lab, clients):
+            lab.follow([*RECOVERY.under("2."), pack])
+            shutil.copy(lab["m2"].file("m2-data.tar"), lab["m1"].file("m2-data.tar"))
+            lab.follow([recover, *RECOVERY.under("3.", "4."), separate_wal])

@@ -6,7 +6,6 @@ use retcd_state_machine::backend::Failure;
 
 use crate::cause::{cause, is_archived, is_refusal};
 use crate::names::HistoryName;
-use crate::plan::Omission;
 use crate::times::{Pair, Point, format_time};
 
 /// Why a backup cannot be written or read.
@@ -57,16 +56,16 @@ pub enum Error {
     #[error("there is no backup of cluster {history} at this location, only of {others}")]
     NoSuchHistory { history: HistoryName, others: String },
 
-    #[error(
-        "there are backups of several clusters or histories that do not continue each other; \
-         choose one with --cluster:{histories}"
-    )]
-    SeveralHistories { histories: String },
+    /// With a description of each history.
+    #[error("no cluster at this location continues all the others, so choose one with --cluster")]
+    SeveralHistories(Vec<(HistoryName, String)>),
 
     #[error(
-        "no client has written since a restore of an older state, so choose with --cluster; {0}"
+        "an empty cluster must not replace its own backup, {history} at {location}: restore that \
+         with `etcdutl restore --from {location}`. To start afresh on purpose, run `etcdutl backup \
+         init {location}`"
     )]
-    Undecided(Box<Omission>),
+    OwnBackup { location: String, history: HistoryName },
 
     #[error(
         "the copies of cluster {history} expire faster than they can be read: raise \
@@ -151,6 +150,12 @@ pub enum Shortfall {
     EndsAtRevision { revision: i64 },
     #[error("the backup ends at {}, so later writes may be missing", format_time(*time_ms))]
     EndsAtTime { time_ms: i64 },
+    #[error(
+        "the backup ends at {}, so it may lack the last deletion. If its last one is the accident, \
+         use --to-revision {revision}",
+        format_time(*time_ms)
+    )]
+    LaterDeletion { time_ms: i64, revision: i64 },
     #[error(
         "the times of the writes between {before} and {after} are unknown: choose a --to-revision \
          from {} to {}",

@@ -21,7 +21,18 @@
 //!
 //! A store may lose what it had, or not be the right one: a directory that is not mounted (`place.rs`). So once a minute the writer compares
 //! what should be there with the names of what is, and fills a gap with a new copy.
+//!
+//! Each layer imports only those below it:
+//!
+//! | layer | modules |
+//! |---|---|
+//! | programs' parts | `writer`, `restore` |
+//! | decisions | `upkeep`, `plan`, `bootstrap`, `encryption`, `place` |
+//! | objects | `copy`, `head`, `log`, `catalog`, `section` |
+//! | access | `store`, `pace`, `keys`, `retry` |
+//! | vocabulary | `error`, `cause`, `names`, `times` |
 
+mod bootstrap;
 mod catalog;
 mod cause;
 mod copy;
@@ -46,6 +57,7 @@ mod times;
 mod upkeep;
 pub mod writer;
 
+pub use bootstrap::{Identity, check_bootstrap};
 pub use catalog::{Catalog, Copy};
 pub use error::{Error, Shortfall};
 pub use head::{Manifest, Proof, is_running};
@@ -55,4 +67,4 @@ pub use names::{HistoryName, Position};
 pub use place::{BackupLocation, invite};
 pub use store::Store;
 pub use times::{Pair, Point, format_time};
-pub use writer::{Clocks, Logged, Tail};
+pub use writer::{Clocks, Tail};

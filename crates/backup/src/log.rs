@@ -27,6 +27,9 @@ pub struct Batch {
     /// The entries are from before a restart, and may have been acknowledged long before `time_ms`.
     #[prost(bool, tag = "4")]
     pub is_late: bool,
+    /// The entries were read from the WAL, and the revision and the time are those of a later one.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 
 /// The last entry of a batch; batches are never empty.

@@ -104,6 +104,8 @@ pub(crate) fn judge(sight: Sight, content: Content, known: Known) -> Verdict {
         _ if known.was_mounted && !sight.is_mounted() => Verdict::NotMounted,
         Content::Backup | Content::Invitation => Verdict::Expected,
         _ if !was_used => Verdict::Expected,
+        // A rebuilt cluster has inherited the memory of its parent's backup.
+        Content::Others if !known.is_running => Verdict::Expected,
         Content::Others => Verdict::Emptied,
         Content::Nothing if sight == Sight::Bucket || sight.is_mounted() => Verdict::Emptied,
         // What was mounted on top of it may look like this.
@@ -209,7 +211,18 @@ pub async fn invite(location: &str) -> Result<(), Error> {
 }
 
 pub(crate) async fn invite_to(store: &Store) -> Result<(), Error> {
-    store.put(INVITATION, b"A backup of etcd may begin here.\n".to_vec()).await
+    let names = Catalog::histories(store).await?.into_iter().map(|history| history.to_string());
+    let names = names.collect::<Vec<_>>().join(" ");
+    store.put(INVITATION, format!("A backup of etcd may begin here, beside: {names}\n")).await
+}
+
+/// The histories beside which the operator wants a new cluster. An invitation that cannot be
+/// removed does not cover later ones.
+pub(crate) async fn invited_histories(store: &Store) -> Result<Vec<HistoryName>, Error> {
+    let content = store.get(INVITATION).await?.unwrap_or_default();
+    let content = String::from_utf8_lossy(&content);
+    let names = content.split_once(':').unwrap_or_default().1.split_whitespace();
+    Ok(names.filter_map(|name| name.parse().ok()).collect())
 }
 
 /// An invitation is for one backup.
@@ -259,7 +272,8 @@ mod tests {
     fn an_empty_place_is_filled_if_it_is_the_right_one() {
         assert_eq!(judge(OWN, Content::Nothing, RUNNING), Verdict::Emptied);
         assert_eq!(judge(OWN, Content::Nothing, RESTARTED), Verdict::Unknown);
-        assert_eq!(judge(OWN, Content::Others, RESTARTED), Verdict::Emptied);
+        assert_eq!(judge(OWN, Content::Others, RESTARTED), Verdict::Expected);
+        assert_eq!(judge(OWN, Content::Others, RUNNING), Verdict::Emptied);
         assert_eq!(judge(OWN, Content::Invitation, RESTARTED), Verdict::Expected);
         for known in [RESTARTED, RUNNING] {
             assert_eq!(judge(MOUNTED, Content::Nothing, known), Verdict::Emptied);

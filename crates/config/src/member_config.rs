@@ -268,6 +268,14 @@ pub struct Keepalive {
 }
 
 impl Config {
+    /// The peer URLs that the flags name, of this member and of others.
+    pub fn known_peer_urls(&self) -> Vec<String> {
+        let initial = self.initial_cluster.members().filter(|(name, _)| *name != self.name);
+        let lists = initial.map(|(_, urls)| urls).chain([&self.initial_advertise_peer_urls]);
+        let joined = self.joining.urls.iter().map(ToString::to_string);
+        lists.flat_map(UrlList::to_strings).chain(joined).collect()
+    }
+
     /// Whether a large database is compressed. A small quota is meant to limit the data, and does so as in etcd.
     pub fn compresses_values(&self) -> bool {
         const QUOTA_BYTES_MIN: u64 = 256 << 20;

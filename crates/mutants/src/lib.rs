@@ -190,7 +190,7 @@ mutants! {
     ResumeTooEarly,
 
     // The backup. They come last: see `Mutant::is_of_backup`.
-    /// A restore takes a fork without writes for the newest state of its parent.
+    /// A restore takes a fork of an older state for the continuation of its parent.
     ForkHidesParent,
     /// `--to-time` trusts the times at which a member applied the entries, also late.
     TrustApplyTimes,

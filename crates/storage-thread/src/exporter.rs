@@ -48,8 +48,10 @@ pub enum Destination {
     Member(Encoding),
     /// Gets a bbolt file.
     Client,
-    /// Gets a record stream.
-    Backup,
+    /// Gets a record stream, whose length is not measured.
+    Backup {
+        expected_bytes: u64,
+    },
 }
 
 /// A database that is being sent.
@@ -288,8 +290,10 @@ impl Task {
         let (bytes, form) = match self.destination {
             Destination::Member(Encoding::Bbolt) => self.measure_bbolt(Recipient::Member)?,
             Destination::Client => self.measure_bbolt(Recipient::Client)?,
-            Destination::Member(Encoding::Records) => self.measure_records(&[])?,
-            Destination::Backup => self.measure_records(&[meta::BACKUP])?,
+            Destination::Member(Encoding::Records) => self.measure_records()?,
+            Destination::Backup { expected_bytes } => {
+                (expected_bytes, Form::Records(&[meta::BACKUP]))
+            }
         };
         Ok(Opened { membership, storage_version, bytes, form })
     }
@@ -301,13 +305,13 @@ impl Task {
         Ok((layout.size_bytes(), Form::Bbolt(recipient, layout)))
     }
 
-    fn measure_records(&self, omitted: &'static [&'static [u8]]) -> Result<(u64, Form), Error> {
+    fn measure_records(&self) -> Result<(u64, Form), Error> {
         let mut bytes = 0;
-        write_records::<Error>(&self.database.pinned, omitted, |piece| {
+        write_records::<Error>(&self.database.pinned, &[], |piece| {
             bytes += piece.len() as u64;
             Ok(())
         })?;
-        Ok((bytes, Form::Records(omitted)))
+        Ok((bytes, Form::Records(&[])))
     }
 
     fn stream(&self, form: Form, bytes: u64) -> Result<(), Error> {

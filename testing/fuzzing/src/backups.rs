@@ -24,7 +24,7 @@ pub(crate) fn objects(input: &[u8]) -> bool {
     run_paused(Box::pin(async {
         let store = fuzzing::store(objects).await;
         let Ok(mut location) = Location::read(&store, None).await else { return false };
-        let _ = (location.is_chain(), location.concurrent());
+        let _ = (location.is_chain().await, location.concurrent(), location.roles(0, 0));
         let mut is_accepted = false;
         for history in &mut location.histories {
             is_accepted |= history.verify().await.is_ok() && history.plan.faults().is_empty();
@@ -54,7 +54,7 @@ pub(crate) fn object_examples() -> Vec<Vec<u8>> {
     };
     let log = |after: u64, revision| {
         let entries = vec![Entry { term: 1, index: after + 1, ..Entry::default() }];
-        let batch = Batch { time_ms: 2000, revision, entries, is_late: false };
+        let batch = Batch { time_ms: 2000, revision, entries, ..Batch::default() };
         part(LOG, after, 0, &[vec![0x0a], batch.encode_length_delimited_to_vec()].concat())
     };
     let manifest = r#"{"history":{"id":9,"marksAfter":0,"marks":[[2,7],[4,8]],"applied":8,

@@ -95,6 +95,9 @@ impl Plan<'_> {
             let mut section = None;
             if let Some(name) = names.rev().find(|name| name.last == *end) {
                 let Some(file) = self.read_log(&name, Check::Last).await? else { return Ok(None) };
+                if file.last.batches.last().is_some_and(|batch| batch.is_partial) {
+                    continue;
+                }
                 // The revision in a copy's name is only an upper bound.
                 span.last.revision = file.last.batches.last().map_or(0, |batch| batch.revision);
                 section = Some(file.last);
@@ -141,10 +144,5 @@ impl Plan<'_> {
         let applied = section.and_then(|it| it.batches.last()).map(|batch| batch.time_ms);
         let times = head.map(|head| head.time_ms).chain(copies.map(Copy::time_ms)).chain(applied);
         times.max().map(|time_ms| (time_ms, false))
-    }
-
-    /// The index of the oldest copy, even if it is unusable.
-    pub(super) fn first_index(&self) -> u64 {
-        self.listed.copies.first().map_or_else(|| self.known_end(), Copy::position).index
     }
 }

@@ -1,8 +1,13 @@
-//! [`Location`]: the histories in a store, and whether each follows from the one before.
+//! [`Location`]: the histories in a store, and how they are related.
+//!
+//! One history *continues* another only if their records prove it: it is the same log in a new
+//! directory, or it was restored from the other's very end. Anything else is the operator's choice.
 
+use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::history::HistoryRecord;
 
-use super::{Extent, Omission, Plan};
+use super::{Cursor, Extent, Plan};
+use crate::log::{is_about_members, last_of};
 use crate::names::{HistoryName, Position};
 use crate::{Catalog, Error, Keys, Store};
 
@@ -17,9 +22,16 @@ pub struct Surveyed<'a> {
 pub struct Location<'a> {
     /// Oldest first, by the members' clocks.
     pub histories: Vec<Surveyed<'a>>,
-    /// An [`Error::Unencrypted`] for each history that the keys do not trust.
-    pub untrusted: Vec<(HistoryName, Error)>,
-    pub omissions: Vec<Omission>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// It was written last, or recently and beside that one.
+    Current,
+    /// An earlier directory of the current cluster's log. It expires.
+    Earlier,
+    /// The backup of a former cluster, which only the operator deletes.
+    Former,
 }
 
 impl<'a> Location<'a> {
@@ -44,36 +56,22 @@ impl<'a> Location<'a> {
         keys: Option<&'a Keys>,
         surveys: bool,
     ) -> Result<Self, Error> {
-        let mut location =
-            Location { histories: Vec::new(), untrusted: Vec::new(), omissions: Vec::new() };
-        let names = Catalog::histories(store).await?;
+        let (names, mut histories) = (Catalog::histories(store).await?, Vec::new());
         // The records in old copies show how several histories are related.
         let surveys = surveys || names.len() > 1;
         for history in names {
             let read = Surveyed::read(store, keys, history, surveys).await;
-            let mut surveyed = read.unwrap_or_else(|error| {
+            histories.push(read.unwrap_or_else(|error| {
                 let plan = Plan::of(store, keys, Catalog { history, ..Catalog::default() });
                 Surveyed { plan, extent: Extent::default(), unreadable: Some(error) }
-            });
-            let Plan { faults, listed, .. } = &mut surveyed.plan;
-            let untrusted = faults.iter().position(|it| matches!(it, Error::Unencrypted { .. }));
-            let has_start = !surveyed.extent.spans.is_empty() || !listed.copies.is_empty();
-            if let Some(at) = untrusted.filter(|_| !has_start) {
-                location.untrusted.push((history, faults.remove(at)));
-            } else if has_start
-                || surveyed.unreadable.is_some()
-                || surveyed.plan.known_end() > Position::default()
-            {
-                location.histories.push(surveyed);
-            }
+            }));
         }
-        location.histories.sort_by_key(|it| it.extent.first.time_ms);
-        location.find_omissions().await?;
-        if location.histories.iter().any(|it| it.unreadable.is_none()) {
-            return Ok(location);
+        histories.retain(|it| it.unreadable.is_some() || it.plan.known_end() > Position::default());
+        histories.sort_by_key(|it| it.extent.first.time_ms);
+        if histories.iter().any(|it| it.unreadable.is_none()) {
+            return Ok(Location { histories });
         }
-        let cause = location.histories.pop().and_then(|it| it.unreadable);
-        let cause = cause.or_else(|| location.untrusted.pop().map(|(_, error)| error));
+        let cause = histories.pop().and_then(|it| it.unreadable);
         Err(cause.unwrap_or_else(|| Error::Nothing { location: store.location().to_owned() }))
     }
 
@@ -82,9 +80,6 @@ impl<'a> Location<'a> {
     /// # Errors
     /// The history is missing, unreadable or untrusted.
     pub fn select(&mut self, history: HistoryName) -> Result<(), Error> {
-        if let Some((_, error)) = self.untrusted.drain(..).find(|(name, _)| *name == history) {
-            return Err(error);
-        }
         let names: Vec<_> = self.histories.iter().map(|it| it.plan.name().to_string()).collect();
         self.histories.retain(|it| it.plan.name() == history);
         let selected = self.histories.first_mut();
@@ -93,29 +88,38 @@ impl<'a> Location<'a> {
         selected.unreadable.take().map_or(Ok(()), Err)
     }
 
-    /// Whether each history continues the one before, or was restored from it after its end.
-    pub fn is_chain(&self) -> bool {
-        self.histories.windows(2).all(|pair| pair[1].follows(&pair[0]))
+    /// Whether each history continues the one before, so that the last one lacks no write.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn is_chain(&mut self) -> Result<bool, Error> {
+        for at in 1..self.histories.len() {
+            let [earlier, later] = &mut self.histories[at - 1..=at] else { unreachable!() };
+            if !later.continues_log_of(earlier) && !later.is_restored_from_end_of(earlier).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
-    /// Whether a later history has taken the place of this one.
-    pub fn is_superseded(&self, history: &Surveyed<'_>) -> bool {
-        let mut later =
-            self.histories.iter().skip_while(|it| it.plan.name() != history.plan.name());
-        later.next();
-        let parent = |it: &Surveyed<'_>| it.plan.record()?.fork()?.parent;
-        later.any(|it| {
-            let is_retry = it.plan.name().cluster_id == history.plan.name().cluster_id
-                || parent(it).is_some() && parent(it) == parent(history);
-            it.follows(history) || is_retry && !it.overlaps(history)
-        })
+    /// The role of each history. One is recent if it ends within `lag_max_ms` of `now_ms`.
+    pub fn roles(&self, now_ms: i64, lag_max_ms: u64) -> Vec<Role> {
+        let lag_ms = |it: &&Surveyed<'_>| now_ms.abs_diff(it.extent.last.time_ms);
+        let newest = self.histories.iter().rev().min_by_key(lag_ms).expect("there is a history");
+        let role = |it: &Surveyed<'_>| match it {
+            _ if it.plan.name() == newest.plan.name() => Role::Current,
+            _ if newest.continues_log_of(it) => Role::Earlier,
+            _ if newest.overlaps(it) && lag_ms(&it) <= lag_max_ms => Role::Current,
+            _ => Role::Former,
+        };
+        self.histories.iter().map(role).collect()
     }
 
     /// The pairs of different clusters that have written at the same time.
     pub fn concurrent(&self) -> Vec<[HistoryName; 2]> {
         let pairs = self.histories.iter().enumerate().filter_map(|(at, later)| {
-            let is_concurrent = |it: &&Surveyed<'_>| later.overlaps(it) && !later.follows(it);
-            let earlier = self.histories[..at].iter().rfind(is_concurrent)?;
+            let mut earlier = self.histories[..at].iter();
+            let earlier = earlier.rfind(|it| later.overlaps(it) && !later.continues_log_of(it))?;
             Some([earlier.plan.name(), later.plan.name()])
         });
         pairs.collect()
@@ -123,18 +127,33 @@ impl<'a> Location<'a> {
 }
 
 impl<'a> Surveyed<'a> {
-    async fn read(
+    pub(crate) async fn read(
         store: &'a Store,
         keys: Option<&'a Keys>,
         name: HistoryName,
         surveys: bool,
     ) -> Result<Self, Error> {
-        let mut plan = Plan::read(store, keys, name).await?;
-        if surveys {
-            plan.check_manifests().await?;
+        let read = async |keys| {
+            let mut plan = Plan::read(store, keys, name).await?;
+            if surveys {
+                plan.check_manifests().await?;
+            }
+            Ok::<_, Error>((plan.extent().await?, plan))
+        };
+        let (mut extent, mut plan) = read(keys).await?;
+        let mut unreadable = None;
+        if extent.spans.is_empty() {
+            let plain = plan.faults.iter().position(|it| matches!(it, Error::Unencrypted { .. }));
+            if let Some(at) = plain.filter(|_| plan.listed.copies.is_empty()) {
+                // Its data is not trusted, but its records tell whether another one continues it.
+                unreadable = Some(plan.faults.remove(at));
+                (extent, plan) = read(None).await?;
+            } else if let Some(obstacle) = plan.take_obstacle() {
+                // Without the content, only the store's clock shows whether it is still written.
+                extent.last.time_ms = extent.last.time_ms.max(plan.listed.changed_ms.unwrap_or(0));
+                unreadable = Some(obstacle);
+            }
         }
-        let extent = plan.extent().await?;
-        let unreadable = if extent.spans.is_empty() { plan.take_obstacle() } else { None };
         Ok(Surveyed { plan, extent, unreadable })
     }
 
@@ -148,56 +167,47 @@ impl<'a> Surveyed<'a> {
         Ok(())
     }
 
+    /// Whether the log with these records begins with all entries of this history.
+    pub(crate) fn is_prefix_of(&self, others: &[&HistoryRecord]) -> bool {
+        let (own, end) = (self.plan.records(), self.plan.known_end().index);
+        let pairs = || own.iter().flat_map(|own| others.iter().map(move |other| (own, other)));
+        // Only records that cover the end reveal a rollback or a clone.
+        [&own[..], others].iter().all(|records| records.iter().any(|it| it.applied() >= end))
+            && pairs().any(|(own, other)| own.shares_mark(other))
+            && pairs().all(|(own, other)| own.contradiction(other).is_none())
+    }
+
+    fn continues_log_of(&self, earlier: &Self) -> bool {
+        self.plan.known_end() >= earlier.plan.known_end()
+            && earlier.is_prefix_of(&self.plan.records())
+    }
+
+    async fn is_restored_from_end_of(&self, parent: &mut Self) -> Result<bool, Error> {
+        let Some(fork) = self.plan.record().and_then(HistoryRecord::fork) else { return Ok(false) };
+        // A history's ID would also match its clones.
+        let has_mark = |it: &&HistoryRecord| fork.mark.is_some_and(|mark| it.has_mark(mark));
+        Ok(parent.plan.records().iter().any(has_mark)
+            && !self.overlaps(parent)
+            && (is_on(Mutant::ForkHidesParent) || !parent.may_change_after(fork.index).await?))
+    }
+
     fn overlaps(&self, earlier: &Self) -> bool {
         earlier.extent.last.time_ms > self.extent.first.time_ms
     }
 
-    /// Whether this is the earlier history's log in a new directory, and not a restored one.
-    pub(super) fn continues_log_of(&self, earlier: &Self) -> bool {
-        let (own, other) = (&self.plan, &earlier.plan);
-        let is_restored = own.record().zip(other.record());
-        let is_restored = is_restored.is_some_and(|(own, other)| own.is_restored_from(other));
-        own.record_pairs(other).any(|[own, other]| own.shares_mark(other))
-            || !is_restored
-                && own.name().cluster_id == other.name().cluster_id
-                && own.first_index() >= other.known_end().index
-    }
-
-    pub(super) fn follows(&self, earlier: &Self) -> bool {
-        let (Extent { first, last, spans, .. }, before) = (&self.extent, earlier.extent.last);
-        let has_later_revisions = first.revision >= before.revision;
-        if let (Some(own), Some(other)) = (self.plan.record(), earlier.plan.record()) {
-            let pairs = || self.plan.record_pairs(&earlier.plan);
-            if pairs().any(|[own, other]| own.shares_mark(other)) {
-                // The same log in a new directory, unless the disks were rolled back or cloned.
-                let index = self.plan.first_index();
-                let is_later = has_later_revisions && index >= earlier.plan.known_end().index;
-                return pairs().all(|[own, other]| own.contradiction(other).is_none())
-                    && (is_later || other.applied() >= index)
-                    && self.plan.known_end() >= earlier.plan.known_end()
-                    && last.time_ms >= before.time_ms;
+    /// Changes of leases, users and limits make no revision, and unusable entries may be anything.
+    async fn may_change_after(&mut self, index: u64) -> Result<bool, Error> {
+        let end = self.plan.known_end();
+        let mut names = self.plan.usable.log.iter().map(|object| object.name);
+        let first = names.find(|name| (name.before.index..name.last.index).contains(&index));
+        let Some(mut at) = first.map(|name| name.before) else { return Ok(index < end.index) };
+        let mut cursor = Cursor::default();
+        while let Some(section) = self.plan.next_section(&mut cursor, at).await? {
+            if section.entries().any(|entry| entry.index > index && !is_about_members(entry)) {
+                return Ok(true);
             }
-            if own.is_restored_from(other) {
-                return !self.overlaps(earlier);
-            }
-            if own.id().is_some() && other.id().is_some() && own.conflict(other).is_some() {
-                return false;
-            }
+            at = section.batches.last().map_or(at, last_of);
         }
-        // An older release or etcd is involved, so only revisions tell. A bootstrap begins at 1.
-        let is_bootstrap = first.revision <= 1
-            || spans.first().is_some_and(|span| span.first.revision <= 1)
-            || self.plan.record().and_then(HistoryRecord::start_revision) == Some(1);
-        let continues_log = self.plan.name().cluster_id == earlier.plan.name().cluster_id
-            && earlier.unreadable.is_some()
-            && self.plan.first_index() > earlier.plan.known_end().index;
-        let is_same_id = self.plan.record().zip(earlier.plan.record());
-        let is_same_id =
-            is_same_id.is_some_and(|(own, it)| own.id().is_some() && own.id() == it.id());
-        // Without a time, the earlier history could not even be listed.
-        before.time_ms > 0
-            && !self.overlaps(earlier)
-            && has_later_revisions
-            && (!is_bootstrap || continues_log || is_same_id)
+        Ok(at < end)
     }
 }

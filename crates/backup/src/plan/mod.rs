@@ -18,10 +18,8 @@
 //! | `extent` | which revisions and times they cover |
 //! | `time` | which entry was the newest one at a time |
 //! | `location` | how the histories at a location are related |
-//! | `forks` | which of them leave out writes of their parents |
 
 mod extent;
-mod forks;
 mod location;
 mod objects;
 mod time;
@@ -32,8 +30,7 @@ use std::ops::RangeInclusive;
 use retcd_state_machine::history::HistoryRecord;
 
 pub use self::extent::{Extent, Span};
-pub use self::forks::{End, Omission};
-pub use self::location::{Location, Surveyed};
+pub use self::location::{Location, Role, Surveyed};
 pub(crate) use self::objects::Cursor;
 pub use self::time::Bracket;
 use crate::catalog::{Catalog, Copy};
@@ -188,10 +185,8 @@ impl<'a> Plan<'a> {
         self.manifest().map(|manifest| &manifest.history)
     }
 
-    /// Each record of this history with each one of another.
-    fn record_pairs<'p>(&'p self, other: &'p Self) -> impl Iterator<Item = [&'p HistoryRecord; 2]> {
-        let records = |plan: &'p Self| plan.record().into_iter().chain(&plan.other_records);
-        records(self).flat_map(move |own| records(other).map(move |other| [own, other]))
+    fn records(&self) -> Vec<&HistoryRecord> {
+        self.record().into_iter().chain(&self.other_records).collect()
     }
 
     pub(crate) fn proof(&self) -> Option<Proof> {

@@ -5,7 +5,6 @@
 mod deletion;
 mod replay;
 
-use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ pub use self::deletion::Deleted;
 use self::deletion::last_deletion;
 use self::replay::{State, no_start, replay};
 use crate::names::{HistoryName, Position};
-use crate::plan::{Bracket, Location, Plan, Surveyed, Target};
+use crate::plan::{Bracket, Extent, Location, Plan, Surveyed, Target};
 use crate::{Error, Manifest, Point, Proof, Shortfall, format_time};
 
 /// Where a restore keeps its files.
@@ -69,19 +68,13 @@ pub async fn restore(
     accepts_loss: bool,
     work: Work<'_>,
 ) -> Result<Restored, Error> {
-    if !location.is_chain() {
-        return Err(Error::SeveralHistories { histories: describe(location, work).await });
+    if !location.is_chain().await? {
+        let described = location.histories.iter().map(|it| (it.plan.name(), describe(it)));
+        return Err(Error::SeveralHistories(described.collect()));
     }
     let (mut moment, mut refusal) = (moment.clone(), None);
     let mut doubt = None;
     for at in (0..location.histories.len()).rev() {
-        if !begins_later(&location.histories[at], &moment)
-            && let Some(omission) = location.undecided_omission(at).await?
-            // Both have this revision in common.
-            && !matches!(moment, Moment::Revision(it) if Some(it) <= omission.revision)
-        {
-            return Err(Error::Undecided(omission.into()));
-        }
         let known_until = known_before(location, at);
         let surveyed = &mut location.histories[at];
         let Surveyed { plan, unreadable, .. } = surveyed;
@@ -124,8 +117,7 @@ pub async fn restore(
             result => return result,
         }
     }
-    let untrusted = location.untrusted.pop().map(|(_, error)| error);
-    Err(untrusted.or(refusal).expect("a location has a history"))
+    Err(refusal.expect("a location has a history"))
 }
 
 /// A time that selects exactly the restored state, for the restores of a cluster's other members.
@@ -251,38 +243,23 @@ async fn compare_hash(plan: &mut Plan<'_>, work: Work<'_>) -> Result<Proof, Erro
     Err(Error::NoHash { history })
 }
 
-/// One line per history, for the user's choice.
-async fn describe(location: &mut Location<'_>, work: Work<'_>) -> String {
-    let mut text = String::new();
-    for Surveyed { plan, extent, unreadable } in &mut location.histories {
-        let _ = write!(text, "\n  --cluster {}: ", plan.name());
-        if let Some(error) = unreadable {
-            let _ = write!(text, "unreadable: {error}");
-            continue;
-        }
-        let key_count = match extent.key_count.filter(|_| !plan.is_short()) {
-            None => {
-                replay(plan, Target::Newest, None, work).await.ok().as_ref().map(State::key_count)
-            }
-            recorded => recorded,
-        };
-        let first = extent.spans.first().map_or(extent.first, |span| span.first);
-        let last = extent.spans.last().map_or(extent.last, |span| span.last);
-        let _ = write!(
-            text,
-            "{}, {} to {}, revisions {} to {}",
-            key_count.map_or_else(|| "not restorable".to_owned(), |count| format!("{count} keys")),
-            format_time(first.time_ms),
-            format_time(last.time_ms),
-            first.revision,
-            last.revision,
-        );
-        if let Some(Manifest { history, writer, .. }) = plan.manifest() {
-            let _ = write!(text, ", {history}, written by {writer:?}");
-        }
-        if plan.is_short() {
-            text += ", later entries are unusable";
-        }
-    }
-    text
+/// What the user needs to choose a history.
+fn describe(Surveyed { plan, extent, unreadable }: &Surveyed<'_>) -> String {
+    let Extent { first, last, key_count, spans } = extent;
+    let state = match unreadable {
+        Some(error) => format!("; unreadable: {error}"),
+        None if spans.is_empty() => "; not restorable".to_owned(),
+        None if plan.is_short() => "; its last entries are unusable".to_owned(),
+        None => String::new(),
+    };
+    let origin = |it: &Manifest| format!(", {}, written by {:?}", it.history, it.writer);
+    format!(
+        "{}{} to {}, revisions {} to {}{}{state}",
+        key_count.map_or_default(|count| format!("{count} keys, ")),
+        format_time(first.time_ms),
+        format_time(last.time_ms),
+        first.revision,
+        last.revision,
+        plan.manifest().map_or_default(origin),
+    )
 }

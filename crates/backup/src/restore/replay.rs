@@ -139,10 +139,6 @@ impl<'k> State<'k> {
         Point { revision: self.revision(), time_ms: self.time_ms }
     }
 
-    pub(super) fn key_count(&self) -> u64 {
-        self.replay.reader().census().live_versions
-    }
-
     pub(super) fn finish(self) -> Result<Arc<LmdbBackend>, Error> {
         Ok(self.replay.finish(self.member_bytes)?)
     }
@@ -210,7 +206,7 @@ impl<'k> State<'k> {
     fn compare_revision(&mut self, batch: &Batch) {
         if self.revision() == batch.revision {
             self.agreed = self.position;
-        } else {
+        } else if !batch.is_partial || self.revision() > batch.revision {
             self.disagreement = Some(Point { revision: batch.revision, time_ms: batch.time_ms });
         }
     }

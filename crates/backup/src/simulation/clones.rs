@@ -1,6 +1,7 @@
 //! Two running clusters from the same disks, with the same backup location.
 
 use super::*;
+use crate::plan::Role;
 
 impl Cluster {
     /// A copy of the member's disk.
@@ -50,7 +51,9 @@ fn a_cluster_and_its_clone_settle_in_directories_of_their_own() {
                 cluster.expect_whole(None).await;
                 assert!(cluster.snapshots() <= 3, "seed {seed}: {} copies", cluster.snapshots());
             }
-            assert!(!Location::read(&clone.store(), None).await.unwrap().is_chain(), "seed {seed}");
+            let store = clone.store();
+            let mut location = Location::read(&store, None).await.unwrap();
+            assert!(!location.is_chain().await.unwrap(), "seed {seed}");
         });
     }
 }
@@ -93,6 +96,7 @@ fn a_rollback_after_the_last_head_is_no_continuation() {
             original.kill(1).await;
             let mut next = if is_rolled_back { image } else { original.clone_disk() };
             // The log overtakes the backup, and is compacted, before the writer starts.
+            next.max_age = MINUTE;
             next.lead(1);
             next.shared.lock().publish();
             (0..3 * LOG_ENTRIES).for_each(|_| next.put());
@@ -101,8 +105,17 @@ fn a_rollback_after_the_last_head_is_no_continuation() {
             tokio::time::sleep(Duration::from_secs(2)).await;
             next.expect_whole(None).await;
             let store = next.store();
-            let location = Location::read(&store, None).await.unwrap();
-            assert_eq!((location.histories.len(), location.is_chain()), (2, !is_rolled_back));
+            let mut location = Location::read(&store, None).await.unwrap();
+            assert_eq!(location.is_chain().await.unwrap(), !is_rolled_back);
+            let role = if is_rolled_back { Role::Former } else { Role::Earlier };
+            assert_eq!(location.roles(now_ms(), 1000), [role, Role::Current]);
+            next.run(MINUTE * 5, MINUTE).await;
+            let histories = Catalog::histories(&store).await.unwrap();
+            assert_eq!(
+                histories.len(),
+                1 + usize::from(is_rolled_back),
+                "only its own past expires"
+            );
         });
     }
 }

@@ -19,21 +19,22 @@ use parking_lot::Mutex;
 use retcd_api::raftpb::Entry;
 use retcd_state_machine::backend::Size;
 use retcd_state_machine::history::HistoryRecord;
+use retcd_storage::wal::Excerpt;
 use retcd_testkit::fixture::Numbers;
 use tokio::task::JoinHandle;
-use tokio_stream::StreamExt;
+use tokio_stream::{Stream, StreamExt};
 
 use self::faulty_store::{Faults, FaultyStore};
 use crate::names::COMPLETE;
 use crate::plan::{Cursor, Location, Start, Target};
-use crate::writer::{Member, Memory, Retention, Settings, Snapshot, Status, Writer};
+use crate::writer::{LAG_MAX, Member, Memory, Retention, Settings, Snapshot, Status, Writer};
 use crate::{
-    BackupLocation, Catalog, Clocks, Error, HistoryName, Keys, Logged, Manifest, Position, Proof,
+    BackupLocation, Catalog, Clocks, Error, HistoryName, Identity, Keys, Manifest, Position, Proof,
     Store, Tail, copy, place,
 };
 
 const CLUSTER_ID: u64 = 0xabc;
-/// Entries that a member still has in Raft's log.
+/// Entries that a member still has in its WAL.
 const LOG_ENTRIES: usize = 20;
 const HOUR: Duration = Duration::from_secs(3600);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -45,6 +46,18 @@ thread_local! {
 /// The simulated time, by a right clock.
 fn now_ms() -> i64 {
     1_800_000_000_000 + i64::try_from(BEGIN.get().unwrap().elapsed().as_millis()).unwrap()
+}
+
+/// Reads a WAL with these entries. Of the first one only the term is left, unless it is entry 1.
+fn excerpts(wal: &[Entry], after: u64, until: Position) -> impl Stream<Item = Excerpt> + use<> {
+    let origin = Entry::default();
+    let wal = wal.first().filter(|it| it.index == 1).map(|_| &origin).into_iter().chain(wal);
+    let wal: Vec<_> = wal.filter(|it| (after..=until.index).contains(&it.index)).cloned().collect();
+    let excerpt = |(at, before): (usize, &Entry)| Excerpt {
+        before: (before.index, before.term),
+        entries: wal[at + 1..].iter().take(3).cloned().collect(),
+    };
+    tokio_stream::iter(wal.iter().enumerate().step_by(3).map(excerpt).collect::<Vec<_>>())
 }
 
 /// What the members have in common.
@@ -99,11 +112,9 @@ impl Member for FakeMember {
         !self.shared.lock().has_no_quorum
     }
 
-    fn entry(&self, index: u64) -> Option<Logged> {
-        let shared = self.shared.lock();
-        let at = usize::try_from(index).unwrap().checked_sub(1)?;
-        let entry = shared.log.get(at).filter(|_| at + LOG_ENTRIES >= shared.log.len())?;
-        Some((entry.term, Some(entry.clone())))
+    fn read_wal(&self, after: u64, until: Position, _: usize) -> impl Stream<Item = Excerpt> {
+        let log = &self.shared.lock().log;
+        excerpts(&log[log.len().saturating_sub(LOG_ENTRIES + 1)..], after, until)
     }
 
     async fn snapshot(&self) -> Result<Snapshot, Error> {
@@ -180,6 +191,7 @@ struct Cluster {
     directory: Option<std::path::PathBuf>,
     shared: Arc<Mutex<Shared>>,
     running: BTreeMap<u64, Running>,
+    max_age: Duration,
 }
 
 fn keys(numbers: &[u8]) -> Option<Arc<Keys>> {
@@ -194,6 +206,7 @@ impl Cluster {
             directory: None,
             shared: Arc::new(Mutex::new(shared)),
             running: BTreeMap::new(),
+            max_age: HOUR * 24,
         }
     }
 
@@ -217,11 +230,11 @@ impl Cluster {
             tail
         };
         let settings = Settings {
-            cluster_id: CLUSTER_ID,
+            identity: Identity { cluster_id: CLUSTER_ID, peer_urls: Vec::new() },
             member_id: id,
             keys: keys(key_numbers),
             copy_interval: HOUR * 6,
-            retention: Retention { age: HOUR * 24, copies: 0 },
+            retention: Retention { age: self.max_age, copies: 0 },
         };
         let place = match &self.directory {
             Some(path) => {
@@ -652,7 +665,7 @@ fn after_the_loss_of_a_key_a_new_backup_begins_only_if_it_is_wanted() {
 #[test]
 fn an_unencrypted_backup_is_followed_by_an_encrypted_one() {
     simulate(async {
-        let mut cluster = Cluster::new();
+        let mut cluster = Cluster { max_age: MINUTE * 10, ..Cluster::new() };
         for id in 1..=3 {
             cluster.start(id, &[]).await;
         }
@@ -672,10 +685,63 @@ fn an_unencrypted_backup_is_followed_by_an_encrypted_one() {
         assert!(added <= 1, "{added} objects of the last moment before the change");
         // What was before can be restored by who wants that.
         let store = cluster.store();
-        assert_eq!(Location::read(&store, key.as_deref()).await.unwrap().histories.len(), 1);
+        let mut location = Location::read(&store, key.as_deref()).await.unwrap();
+        assert!(location.is_chain().await.unwrap() && location.histories[0].unreadable.is_some());
         let both = Keys::new(&[[1; 32]]).unwrap().allow_unencrypted();
-        assert_eq!(Location::read(&store, Some(&both)).await.unwrap().histories.len(), 2);
+        assert!(
+            Location::read(&store, Some(&both)).await.unwrap().histories[0].unreadable.is_none()
+        );
+        cluster.run(MINUTE * 12, MINUTE).await;
+        assert_eq!(cluster.unencrypted().await, [""; 0], "it expires");
     });
+}
+
+#[test]
+fn an_outage_within_the_wal_leaves_no_gap() {
+    simulate(async {
+        let mut cluster = Cluster::new();
+        cluster.start(1, &[]).await;
+        for restarts in [false, true] {
+            cluster.run(MINUTE, Duration::from_secs(1)).await;
+            cluster.shared.lock().tails[&1].resize(0);
+            cluster.store.has(Faults { is_away: true, ..Faults::default() });
+            cluster.run(MINUTE, Duration::from_secs(4)).await;
+            if restarts {
+                cluster.start(1, &[]).await;
+            }
+            cluster.store.has(Faults::default());
+            cluster.run(MINUTE * 2, MINUTE).await;
+            cluster.expect_whole(None).await;
+            assert_eq!(cluster.snapshots(), 1);
+        }
+    });
+}
+
+#[test]
+fn idle_members_notice_a_store_that_fails() {
+    let failing = [
+        Faults { is_away: true, ..Faults::default() },
+        Faults { never_answers: true, ..Faults::default() },
+        Faults { refuses: vec!["/"], ..Faults::default() },
+    ];
+    for faults in failing {
+        simulate(async {
+            let mut cluster = Cluster::new();
+            for id in 1..=2 {
+                cluster.start(id, &[]).await;
+            }
+            let last_success = |id| cluster.running[&id].status.last_success.lock().unwrap();
+            let are_stopped = || [1, 2].map(|id| last_success(id).elapsed() > LAG_MAX);
+            cluster.put();
+            for _ in 0..600 {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                assert_eq!(are_stopped(), [false; 2]);
+            }
+            cluster.store.has(faults.clone());
+            tokio::time::sleep(LAG_MAX + Duration::from_secs(2)).await;
+            assert_eq!(are_stopped(), [true, faults.is_away], "the others only fail writes");
+        });
+    }
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Upkeep: removes what has expired, and joins small objects of the log.
 //!
 //! Invariant: no step makes a restorable state unrestorable, except by retention. So an object is
-//! removed only after its replacement has been read back from the store and checked.
+//! removed only after its replacement has been read back from the store and checked. Of the other
+//! directories, only those with an earlier part of the writer's own log expire.
 //!
 //! | module | question |
 //! |---|---|
@@ -21,9 +22,9 @@ use tokio::time::Instant;
 pub use self::retention::Retention;
 pub(crate) use self::retention::{Leftovers, Policy};
 use crate::catalog::{Catalog, Copy};
-use crate::head::{self, Head};
 use crate::names::{CopyName, HistoryName, LogName};
-use crate::{Error, Keys, Store, copy};
+use crate::plan::Surveyed;
+use crate::{Error, Keys, Store, copy, head};
 
 /// A history whose head has changed within this time has a running writer.
 const IDLE_MIN: Duration = Duration::from_secs(45);
@@ -33,8 +34,9 @@ const IDLE_MIN: Duration = Duration::from_secs(45);
 pub(crate) struct Findings {
     unusable_log: BTreeSet<LogName>,
     unusable_copies: BTreeSet<CopyName>,
-    /// The times in the heads of earlier histories, and since when they have been the same.
-    earlier_heads: BTreeMap<HistoryName, (i64, Instant)>,
+    /// The times in the heads of earlier histories, since when they have been the same, and whether
+    /// the writer's log continues them.
+    earlier_heads: BTreeMap<HistoryName, (i64, Instant, Option<bool>)>,
     /// New damage in an object that the newest state needs.
     pub(crate) damage: Option<Error>,
 }
@@ -126,24 +128,22 @@ impl Upkeep<'_> {
         Upkeep { catalog, record: None, findings: self.findings, ..*self }.expire().await
     }
 
-    /// For how long nothing has been written to an earlier history. `None` if a clone of this
-    /// cluster, or its original, may still write there, by whatever clock.
+    /// For how long nothing has been written to an earlier part of this log. `None` for another
+    /// cluster's history, or if a clone or its original may still write there, by whatever clock.
     async fn idle_time(&mut self, history: HistoryName) -> Result<Option<Duration>, Error> {
-        let head = Head::read_newest_usable(self.store, self.keys, history).await?;
-        let time_ms = if let Some(head) = head {
-            head.time_ms
-        } else {
-            // A head with another key cannot be read, but its modification time still changes.
-            let heads = self.store.list(&format!("{history}/head")).await?;
-            heads.iter().map(|object| object.changed_ms).max().unwrap_or(0)
-        };
-        let now = Instant::now();
-        let seen = self.findings.earlier_heads.entry(history).or_insert((time_ms, now));
+        let heads = self.store.list(&format!("{history}/head")).await?;
+        let time_ms = heads.iter().map(|object| object.changed_ms).max().unwrap_or(0);
+        let unseen = (time_ms, Instant::now(), None);
+        let seen = self.findings.earlier_heads.entry(history).or_insert(unseen);
         if seen.0 != time_ms {
-            *seen = (time_ms, now);
+            *seen = unseen;
+        }
+        if seen.2.is_none() && seen.1.elapsed() >= IDLE_MIN {
+            let earlier = Surveyed::read(self.store, self.keys, history, false).await?;
+            seen.2 = Some(earlier.is_prefix_of(self.record.as_slice()));
         }
         let idle_ms = u64::try_from(self.policy.now_ms.saturating_sub(time_ms)).unwrap_or(0);
-        Ok((seen.1.elapsed() >= IDLE_MIN).then_some(Duration::from_millis(idle_ms)))
+        Ok((seen.2 == Some(true)).then_some(Duration::from_millis(idle_ms)))
     }
 
     fn usable_copies(&self) -> Vec<Copy> {

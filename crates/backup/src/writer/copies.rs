@@ -6,11 +6,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tokio_stream::StreamExt;
 
 use super::{Member, Memory, Writer};
 use crate::Error;
-use crate::copy::{self, CopyEnd, CopyTimes, Snapshot};
+use crate::copy::{self, CopyEnd, CopyTimes};
 use crate::names::{CopyName, HistoryName};
 use crate::place::{self, Sight};
 use crate::times::ConfirmedTime;
@@ -20,9 +19,6 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a copy waits for a time that confirms it.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How often a long copy logs its progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A copy that is being written.
 pub(super) struct Copying {
@@ -73,7 +69,6 @@ impl<M: Member> Writer<M> {
             let time_ms = confirmed.map_or_else(|| clock.now_ms(), ConfirmedTime::end_ms);
             let times = CopyTimes { confirmed, latest_ms: clock.latest_ms() };
             let end = CopyEnd { manifest: Some(member.manifest()), times: Some(times) };
-            let snapshot = with_progress_log(snapshot, member.database_size().in_use_bytes);
             let source = (snapshot, tail.object_bytes());
             copy::write(&store, keys.as_deref(), history, source, time_ms, &end, &logged).await
         });
@@ -125,26 +120,4 @@ impl<M: Member> Writer<M> {
             let _ = tokio::time::timeout(MEMORY_TIMEOUT, remember).await;
         }
     }
-}
-
-/// Logs how much of the snapshot has been read. The database's size approximates its length.
-fn with_progress_log(snapshot: Snapshot, database_bytes: u64) -> Snapshot {
-    let (start, mut bytes, mut next_report) = (Instant::now(), 0, PROGRESS_INTERVAL);
-    let file = snapshot.file.map(move |chunk| {
-        bytes += chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
-        let elapsed = start.elapsed();
-        if elapsed >= next_report && bytes > 0 {
-            next_report = elapsed + PROGRESS_INTERVAL;
-            let left = database_bytes.saturating_sub(bytes);
-            let remaining_seconds = elapsed.as_secs().saturating_mul(left) / bytes;
-            tracing::info!(
-                bytes,
-                database_bytes,
-                remaining_seconds,
-                "copying the database to the backup"
-            );
-        }
-        chunk
-    });
-    Snapshot { file: Box::pin(file), ..snapshot }
 }

@@ -1,14 +1,16 @@
 //! Writes applied entries to the backup's log.
 
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 use prost::Message;
+use tokio_stream::StreamExt;
 
 use super::tail::Next;
 use super::{CONFIRMATION_TIMEOUT, Member, Settings, Writer};
 use crate::log::last_of;
 use crate::log::{Check, LogContent, LogReader};
-use crate::names::LogName;
+use crate::names::{LogName, Position};
 use crate::section::{self, SectionType};
 use crate::{Batch, Error};
 
@@ -22,50 +24,82 @@ impl<M: Member> Writer<M> {
             let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, self.clock.confirm()).await;
         }
         let newest = self.tail.last();
-        while let Some((history, before)) = self.history.zip(self.stored) {
-            let Some(store) = &self.store else { break };
-            let batches = match self.tail.after(before, LOG_BYTES.min(self.tail.object_bytes())) {
-                Next::Batches(batches) => batches,
+        while let Some(before) = self.stored.filter(|it| *it < newest) {
+            match self.tail.after(before, self.object_bytes()) {
+                Next::Batches(batches) if batches.is_empty() => break,
+                Next::Batches(batches) => self.store_batches(batches).await?,
                 Next::Lost(first) => {
-                    if self.gap.is_none() {
-                        tracing::warn!(
-                            from = before.index + 1,
-                            to = first.index,
-                            "entries are missing from the backup; a new copy of the database follows"
-                        );
+                    self.refill(before, first).await?;
+                    if let Some(stored) = self.stored.filter(|it| *it != first) {
+                        self.skip(stored, first);
                     }
-                    self.gap = Some(first.index);
-                    self.needs_copy = true;
-                    self.stored = Some(first);
-                    continue;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    fn object_bytes(&self) -> usize {
+        LOG_BYTES.min(self.tail.object_bytes())
+    }
+
+    /// Stores the entries that are no longer in the tail, as far as the WAL has them.
+    async fn refill(&mut self, mut read: Position, until: Position) -> Result<(), Error> {
+        let (member, mut entries) = (self.member.clone(), Vec::new());
+        let mut wal = pin!(member.read_wal(read.index, until, self.object_bytes()));
+        while let Some(excerpt) = wal.next().await
+            && excerpt.before.0 == read.index
+            && [0, excerpt.before.1].contains(&read.term)
+        {
+            entries.extend(excerpt.entries);
+            let Some(mut batches) = self.tail.to_batches(&entries, self.clock.now_ms()) else {
+                break;
             };
             let Some(last) = batches.last().map(last_of) else { break };
-            let sealed = self.seal(LogName { before, last }, batches)?;
-            let bytes = sealed.len() as u64;
-            let name = LogName { before, last };
-            if let Err(error) = store.put(&name.path(history), sealed).await {
-                // A write-once store may have it from another member, or from an earlier attempt.
-                let (keys, record) =
-                    (self.settings.keys.as_deref(), self.member.manifest().history);
-                let reader = LogReader { store, keys, history, record: Some(&record) };
-                if !error.is_refusal()
-                    || !matches!(reader.read(&name, Check::All).await, Ok(Some(_)))
-                {
-                    return Err(error);
-                }
+            // If possible, an object ends at a known revision.
+            let can_wait = batches.len() > 1 && last != until;
+            entries = batches.pop_if(|it| it.is_partial && can_wait).unwrap_or_default().entries;
+            self.store_batches(batches).await?;
+            read = last;
+        }
+        Ok(())
+    }
+
+    fn skip(&mut self, stored: Position, first: Position) {
+        if self.gap.is_none() {
+            tracing::warn!(
+                from = stored.index + 1,
+                to = first.index,
+                "entries are missing from the backup and the WAL; a new copy of the database follows"
+            );
+        }
+        (self.gap, self.needs_copy, self.stored) = (Some(first.index), true, Some(first));
+    }
+
+    async fn store_batches(&mut self, batches: Vec<Batch>) -> Result<(), Error> {
+        let (Some(history), Some(before), Some(store)) = (self.history, self.stored, &self.store)
+        else {
+            return Err(Error::Behind);
+        };
+        let name = LogName { before, last: batches.last().map_or(before, last_of) };
+        let sealed = self.seal(name, batches)?;
+        let bytes = sealed.len() as u64;
+        if let Err(error) = store.put(&name.path(history), sealed).await {
+            // A write-once store may have it from another member, or from an earlier attempt.
+            let (keys, record) = (self.settings.keys.as_deref(), self.member.manifest().history);
+            let reader = LogReader { store, keys, history, record: Some(&record) };
+            if !error.is_refusal() || !matches!(reader.read(&name, Check::All).await, Ok(Some(_))) {
+                return Err(error);
             }
-            if let Some(sight) = self.sight {
-                self.note_seen(sight);
-            }
-            self.status.written_bytes.fetch_add(bytes, Ordering::Relaxed);
-            self.stored = Some(last);
-            if self.gap.is_none() {
-                self.tail.note_stored(last);
-            }
-            if last.index >= newest.index {
-                break;
-            }
+        }
+        if let Some(sight) = self.sight {
+            self.note_seen(sight);
+        }
+        self.note_success();
+        self.status.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.stored = Some(name.last);
+        if self.gap.is_none() {
+            self.tail.note_stored(name.last);
         }
         Ok(())
     }
@@ -77,10 +111,10 @@ impl<M: Member> Writer<M> {
             before.index + 1,
             "the name is that of the entries"
         );
-        let Settings { cluster_id, keys, .. } = &self.settings;
+        let Settings { identity, keys, .. } = &self.settings;
         let head = section::Head {
             kind: SectionType::Log,
-            cluster_id: *cluster_id,
+            cluster_id: identity.cluster_id,
             index: before.index,
             part: 0,
         };

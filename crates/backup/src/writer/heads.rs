@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::lineage;
-use super::{CONFIRMATION_TIMEOUT, Member, UPKEEP_PAUSES, Writer};
+use super::{CONFIRMATION_TIMEOUT, Member, Writer};
 use crate::head::{self, Head, Slot};
 use crate::pace::NUMBERED_HEAD_INTERVAL;
 use crate::place::Sight;
@@ -19,6 +19,8 @@ use crate::{Error, Proof};
 
 /// The average rate at which the database is read for hashes: every 17 minutes per GiB.
 const HASHED_BYTES_PER_SEC: u64 = 1 << 20;
+/// Two probes fit in the minute after which a backup counts as stopped.
+const PROBE_INTERVAL: Duration = Duration::from_secs(25);
 
 #[derive(Default)]
 pub(super) struct Heads {
@@ -95,14 +97,24 @@ impl<M: Member> Writer<M> {
             }
             Ok(Ok(Directory::Own { number })) => {
                 (self.heads.number, self.heads.has_written) = (number, true);
+                self.note_success();
             }
-            Ok(Ok(Directory::Shared) | Err(Error::Behind)) | Err(_) => {}
-            Ok(Err(error)) => {
-                // A store may refuse to replace objects. The backup stays restorable.
-                if Instant::now() >= self.next_head_report {
-                    self.next_head_report = Instant::now() + UPKEEP_PAUSES[0];
-                    tracing::warn!(%error, "cannot record how far the backup has come");
-                }
+            // Without a quorum no head is written, but the last one was read.
+            Ok(Err(Error::Behind)) => self.note_success(),
+            Ok(Ok(Directory::Shared)) | Err(_) => {}
+            Ok(Err(error)) => self.note_failure(&error),
+        }
+    }
+
+    /// A member that does not write reads the head, so that it notices a failing store when idle.
+    pub(super) async fn probe_if_due(&mut self) {
+        let (Some(history), Some(store)) = (self.history, &self.store) else { return };
+        if self.stored.is_none() && Instant::now() >= self.next_probe {
+            self.next_probe = Instant::now() + PROBE_INTERVAL;
+            match store.get(&Slot::Latest.name(history)).await {
+                Ok(Some(_)) => self.note_success(),
+                Ok(None) => {}
+                Err(error) => self.note_failure(&error),
             }
         }
     }

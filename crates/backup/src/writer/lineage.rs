@@ -5,7 +5,11 @@
 //! log has that directory's last entry. Each request has a random ID, so two logs that share an
 //! entry share all entries before it.
 
+use std::pin::pin;
+
 use retcd_api::raftpb::Entry;
+use retcd_storage::wal::Excerpt;
+use tokio_stream::StreamExt;
 
 use super::member::Member;
 use super::tail::Tail;
@@ -116,7 +120,14 @@ impl<M: Member> Own<'_, M> {
             Ok(Some([file.last.entries().next_back().cloned(), telling]))
         };
         match read.await {
-            Ok(Some(entries)) => Ok(entries.iter().flatten().all(|entry| self.has(entry))),
+            Ok(Some(entries)) => {
+                for entry in entries.iter().flatten() {
+                    if !self.has(entry).await {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            }
             // It was just joined to others.
             Ok(None) => Err(Error::Behind),
             // Nobody could restore what is added to it, or with a key that would trust what has none.
@@ -126,12 +137,16 @@ impl<M: Member> Own<'_, M> {
         }
     }
 
-    fn has(&self, entry: &Entry) -> bool {
-        let own = [self.tail.entry(entry.index), self.member.entry(entry.index)];
-        // The term alone, if one of them begins right behind it.
-        let own = own.into_iter().flatten().max_by_key(|(_, own)| own.is_some());
-        own.is_some_and(|(term, own)| {
-            term == entry.term && own.is_none_or(|own| own.data == entry.data)
+    async fn has(&self, entry: &Entry) -> bool {
+        let is_same = |own: &Entry| (own.term, &own.data) == (entry.term, &entry.data);
+        if let Some(own) = self.tail.entry(entry.index) {
+            return is_same(&own);
+        }
+        let mut wal = pin!(self.member.read_wal(entry.index - 1, self.tail.last(), 1));
+        // Only the term is known if the WAL begins right after the entry.
+        wal.next().await.is_some_and(|Excerpt { before, entries }| {
+            before == (entry.index, entry.term)
+                || entries.first().is_some_and(|own| own.index == entry.index && is_same(own))
         })
     }
 }

@@ -17,7 +17,7 @@ impl<M: Member> Writer<M> {
             (None, Content::Nothing)
         } else {
             let store = self.place.open(false)?;
-            let content = place::content(&store, self.settings.cluster_id).await?;
+            let content = place::content(&store, self.settings.identity.cluster_id).await?;
             (Some(store), content)
         };
         let memory = self.member.memory();

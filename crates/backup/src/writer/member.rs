@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use retcd_state_machine::backend::Size;
+use retcd_storage::wal::Excerpt;
+use tokio::time::Instant;
+use tokio_stream::Stream;
 
-use super::tail::Logged;
 use crate::copy::Snapshot;
 use crate::upkeep::Retention;
-use crate::{Error, Keys, Manifest, Proof};
+use crate::{Error, Identity, Keys, Manifest, Position, Proof};
 
 #[derive(Debug, Clone)]
 pub struct Settings {
-    pub cluster_id: u64,
+    pub identity: Identity,
     pub member_id: u64,
     pub keys: Option<Arc<Keys>>,
     /// Between two copies of the database.
@@ -51,8 +53,14 @@ pub trait Member: Send + Sync + 'static {
     /// Waits until this member has applied all that its cluster had committed before. Returns false if it can't now.
     fn catch_up(&self) -> impl Future<Output = bool> + Send;
 
-    /// An entry of its log, if it is still in memory.
-    fn entry(&self, index: u64) -> Option<Logged>;
+    /// Reads the entries from `after` to `until`, in excerpts of about `bytes`. They begin later if
+    /// the WAL was purged, and end early if it cannot be read.
+    fn read_wal(
+        &self,
+        after: u64,
+        until: Position,
+        bytes: usize,
+    ) -> impl Stream<Item = Excerpt> + Send;
 
     /// Begins to read the database.
     fn snapshot(&self) -> impl Future<Output = Result<Snapshot, Error>> + Send;
@@ -87,6 +95,8 @@ pub struct Status {
     pub copied_ms: AtomicI64,
     /// What an operator has to solve.
     pub problem: Mutex<Option<String>>,
-    /// The last error, until a turn without one.
+    /// When this member has last written the backup, or read it while another member writes.
+    pub last_success: Mutex<Option<Instant>>,
+    /// The last error since then.
     pub last_error: Mutex<Option<String>>,
 }

@@ -42,10 +42,12 @@ use crate::upkeep::{Findings, Leftovers};
 use crate::{Error, Store};
 
 pub use self::member::{Clocks, Member, Memory, Settings, Status};
-pub use self::tail::{Logged, Tail};
+pub use self::tail::Tail;
 pub use crate::copy::Snapshot;
 pub use crate::upkeep::Retention;
 
+/// A backup that is further behind, or has not been written or read for longer, has stopped.
+pub const LAG_MAX: Duration = Duration::from_secs(60);
 /// How long an upload waits for a time that confirms its entries.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
 /// How often the tail's size is checked between two uploads.
@@ -130,7 +132,7 @@ pub struct Writer<M> {
     last_head_ms: Option<i64>,
     next_head_check: Instant,
     next_report: Instant,
-    next_head_report: Instant,
+    next_probe: Instant,
     begin: Instant,
     failures: Retry,
     copy_failures: Retry,
@@ -148,6 +150,7 @@ impl<M: Member> Writer<M> {
         settings: Settings,
     ) -> Self {
         let now = Instant::now();
+        *status.last_success.lock() = Some(now);
         let retry =
             |[shortest, longest]: [Duration; 2]| Retry::new(shortest, longest, settings.member_id);
         Writer {
@@ -190,7 +193,7 @@ impl<M: Member> Writer<M> {
             last_head_ms: None,
             next_head_check: now + INSPECTION_INTERVAL,
             next_report: now,
-            next_head_report: now,
+            next_probe: now,
             begin: now,
             failures: retry(FAILURE_PAUSES),
             copy_failures: retry(COPY_PAUSES),
@@ -228,7 +231,6 @@ impl<M: Member> Writer<M> {
                         self.next_inspection = Instant::now();
                     }
                     self.failures.succeeded();
-                    *self.status.last_error.lock() = None;
                 }
                 Err(Error::Behind) => {}
                 Err(error) => next_turn = Instant::now() + self.pause_after(&error),
@@ -287,6 +289,7 @@ impl<M: Member> Writer<M> {
             return Err(Error::Encrypted);
         }
         self.collect_head().await;
+        self.probe_if_due().await;
         if self.stored.is_none() && (self.resumes || self.member.is_leader()) {
             self.take_over().await?;
         } else if !self.member.is_leader() && (looks || self.refusal.is_some()) {

@@ -80,7 +80,11 @@ impl<M: Member> Writer<M> {
         if let Some(scanning) = neighbours.scanning.take_if(|task| task.is_finished())
             && let Ok(Ok(heads)) = scanning.await
         {
-            neighbours.note(&heads, self.settings.cluster_id, &self.member.manifest().history);
+            neighbours.note(
+                &heads,
+                self.settings.identity.cluster_id,
+                &self.member.manifest().history,
+            );
         }
         let now = Instant::now();
         let is_due =

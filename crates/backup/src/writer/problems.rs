@@ -28,7 +28,7 @@ impl<M: Member> Writer<M> {
                 self.refusal = Some(Refusal { reason, until: now + KEY_INTERVAL });
                 self.pace.upload
             }
-            Error::NotMounted { .. } | Error::Gone { .. } => {
+            Error::NotMounted { .. } | Error::Gone { .. } | Error::OwnBackup { .. } => {
                 self.refusal = Some(Refusal { reason, until: now });
                 self.pace.look
             }
@@ -42,6 +42,11 @@ impl<M: Member> Writer<M> {
             }
             _ => self.failures.failed(),
         }
+    }
+
+    pub(super) fn note_success(&self) {
+        *self.status.last_success.lock() = Some(Instant::now());
+        *self.status.last_error.lock() = None;
     }
 
     pub(super) fn note_failure(&mut self, error: &Error) {

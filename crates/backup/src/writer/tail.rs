@@ -11,8 +11,8 @@ use crate::log::{Batch, last_of};
 use crate::names::Position;
 use crate::times::ConfirmedTime;
 
-/// The default limit of the entries that wait. Beyond it the oldest are dropped, and the backup goes
-/// on with a new copy of the database.
+/// The default limit of the entries that wait. Beyond it the oldest are evicted, and the writer
+/// reads them from the WAL.
 const BYTES_MAX: usize = 64 << 20;
 /// How exactly it is known when an entry was applied, at first, and later in parts of its age.
 const TIME_STEP: Duration = Duration::from_millis(100);
@@ -23,21 +23,30 @@ const TIMES_MAX: usize = 4096;
 const CONFIRMED_PER_ENTRY_MAX: usize = 8;
 /// What an entry takes besides its data.
 const ENTRY_BYTES: usize = 64;
+/// The most ends of evicted batches, and the most pairs of their entries.
+const EVICTED_MAX: usize = 8192;
 
-/// An entry in the log with its term, or the term alone of the one before all that are there.
-pub type Logged = (u64, Option<Entry>);
+/// What the WAL does not record about a batch.
+#[derive(Debug, Clone, Copy)]
+struct BatchEnd {
+    index: u64,
+    revision: i64,
+    time_ms: i64,
+}
 
 /// The commit thread puts entries in, and the backup takes them out.
 #[derive(Debug)]
 pub struct Tail(Mutex<Entries>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Entries {
     /// The entry before the first one.
     before: Position,
     /// The store's revision after that one, if it is known.
     before_revision: Option<i64>,
     batches: VecDeque<Batch>,
+    /// Of the batches that were evicted before the store had them; evenly thinned out.
+    evicted: VecDeque<BatchEnd>,
     bytes: usize,
     bytes_max: usize,
     logged_before_start: u64,
@@ -45,7 +54,7 @@ struct Entries {
     stored: Position,
     /// When entries were applied, also those that are not here any more: the store may lose what it had. By a clock that nobody sets.
     times: VecDeque<(u64, Instant)>,
-    /// The first and the last pair of each entry that has any, from `before` on.
+    /// The first and the last pair of each entry that has any, from the last stored one on.
     confirmed: VecDeque<ConfirmedTime>,
 }
 
@@ -64,13 +73,8 @@ impl Tail {
         Tail(Mutex::new(Entries {
             before: applied,
             before_revision: Some(revision),
-            batches: VecDeque::new(),
-            bytes: 0,
             bytes_max: BYTES_MAX,
-            logged_before_start: 0,
-            stored: Position::default(),
-            times: VecDeque::new(),
-            confirmed: VecDeque::new(),
+            ..Entries::default()
         }))
     }
 
@@ -89,7 +93,7 @@ impl Tail {
         self.0.lock().bytes
     }
 
-    /// Whether the entries should be stored ahead of time, so that none has to be dropped.
+    /// Whether the entries should be stored ahead of time, so that none has to be evicted.
     pub(crate) fn is_filling_up(&self) -> bool {
         let tail = self.0.lock();
         tail.bytes > tail.bytes_max / 8
@@ -112,22 +116,20 @@ impl Tail {
             // The state came from another member, or these were applied before.
             *tail = Entries {
                 before: Position { term: 0, index: first.index - 1 },
-                before_revision: None,
-                batches: VecDeque::new(),
-                bytes: 0,
                 bytes_max: tail.bytes_max,
                 logged_before_start: tail.logged_before_start,
                 stored: tail.stored,
                 times: std::mem::take(&mut tail.times),
-                confirmed: VecDeque::new(),
+                ..Entries::default()
             };
         }
         tail.note_time(first.index, now);
         tail.bytes += bytes_of(entries);
         let is_late = first.index <= tail.logged_before_start;
-        tail.batches.push_back(Batch { time_ms, revision, entries: entries.to_vec(), is_late });
+        let entries = entries.to_vec();
+        tail.batches.push_back(Batch { time_ms, revision, entries, is_late, is_partial: false });
         while tail.bytes > tail.bytes_max && tail.batches.len() > 1 {
-            tail.drop_first();
+            tail.evict_first();
         }
     }
 
@@ -182,17 +184,20 @@ impl Tail {
         while tail.batches.front().is_some_and(|batch| last_of(batch) <= position) {
             tail.drop_first();
         }
+        while tail.evicted.pop_front_if(|it| it.index <= position.index).is_some() {}
+        let needed = position.index.min(tail.before.index);
+        while tail.confirmed.pop_front_if(|it| it.index < needed).is_some() {}
     }
 
-    pub(crate) fn entry(&self, index: u64) -> Option<Logged> {
+    /// The entry before the first one in memory.
+    pub(crate) fn before(&self) -> Position {
+        self.0.lock().before
+    }
+
+    pub(crate) fn entry(&self, index: u64) -> Option<Entry> {
         let tail = self.0.lock();
-        if index == tail.before.index {
-            return Some((tail.before.term, None)).filter(|(term, _)| *term > 0);
-        }
         let batch = tail.batches.partition_point(|batch| last_of(batch).index < index);
-        let mut entries = tail.batches.get(batch)?.entries.iter();
-        let entry = entries.find(|entry| entry.index == index)?;
-        Some((entry.term, Some(entry.clone())))
+        tail.batches.get(batch)?.entries.iter().find(|entry| entry.index == index).cloned()
     }
 
     /// The store's revision after an entry, or a little later.
@@ -206,16 +211,21 @@ impl Tail {
         batch.map(|batch| batch.revision)
     }
 
-    /// Adds all entries between `before` and the first one. They get the time of that one.
-    pub(crate) fn prepend(&self, before: Position, entries: Vec<Entry>) {
-        let mut tail = self.0.lock();
-        let is_last = entries.last().is_some_and(|last| last.index == tail.before.index);
-        let Some(first) = tail.batches.front().filter(|_| is_last) else { return };
-        let revision = tail.before_revision.unwrap_or(first.revision);
-        let batch = Batch { time_ms: first.time_ms, revision, entries, is_late: true };
-        tail.bytes += bytes_of(&batch.entries);
-        (tail.before, tail.before_revision) = (before, None);
-        tail.batches.push_front(batch);
+    /// Gives entries from the WAL their revisions and times. `None` if these are unknown, since the
+    /// state came from another member.
+    pub(crate) fn to_batches(&self, mut entries: &[Entry], now_ms: i64) -> Option<Vec<Batch>> {
+        let (tail, mut batches) = (self.0.lock(), Vec::new());
+        let time_ms = tail.batches.front().map_or(now_ms, |batch| batch.time_ms);
+        let last = BatchEnd { index: tail.before.index, revision: tail.before_revision?, time_ms };
+        while let Some(first) = entries.first() {
+            let end = tail.evicted.get(tail.evicted.partition_point(|it| it.index < first.index));
+            let BatchEnd { index, revision, time_ms } = *end.unwrap_or(&last);
+            let batch = entries.split_off(..entries.partition_point(|it| it.index <= index))?;
+            let is_partial = batch.last()?.index < index;
+            let is_late = first.index <= tail.logged_before_start;
+            batches.push(Batch { time_ms, revision, entries: batch.to_vec(), is_late, is_partial });
+        }
+        Some(batches)
     }
 
     pub(crate) fn after(&self, position: Position, bytes_max: usize) -> Next {
@@ -268,13 +278,27 @@ impl Entries {
         }
     }
 
-    fn drop_first(&mut self) {
-        if let Some(batch) = self.batches.pop_front() {
-            self.bytes -= bytes_of(&batch.entries);
-            self.before = last_of(&batch);
-            self.before_revision = Some(batch.revision);
-            let passed = self.confirmed.partition_point(|it| it.index < self.before.index);
-            self.confirmed.drain(..passed);
+    fn drop_first(&mut self) -> BatchEnd {
+        let batch = self.batches.pop_front().expect("the caller has seen a batch");
+        self.bytes -= bytes_of(&batch.entries);
+        (self.before, self.before_revision) = (last_of(&batch), Some(batch.revision));
+        BatchEnd { index: self.before.index, revision: batch.revision, time_ms: batch.time_ms }
+    }
+
+    fn evict_first(&mut self) {
+        let end = self.drop_first();
+        if self.evicted.len() >= EVICTED_MAX {
+            let mut next = self.evicted[0].index;
+            let step = (end.index - next) / (EVICTED_MAX as u64 / 2);
+            self.evicted.retain(|it| {
+                let is_kept = it.index >= next;
+                next = if is_kept { it.index + step } else { next };
+                is_kept
+            });
+        }
+        self.evicted.push_back(end);
+        while self.confirmed.get(EVICTED_MAX).is_some_and(|it| it.index < end.index) {
+            self.confirmed.pop_front();
         }
     }
 
@@ -391,18 +415,22 @@ mod tests {
     }
 
     #[test]
-    fn earlier_entries_can_be_added() {
-        let tail = Tail::new(at(1, 4), 2);
-        tail.prepend(at(1, 2), entries(3..=4, 1, 1));
-        assert_eq!(tail.after(at(1, 2), 1), Next::Lost(at(1, 4)), "nothing was applied yet");
-        tail.push(&entries(5..=6, 2, 1), 9, 1000);
-        tail.prepend(at(1, 1), entries(2..=3, 1, 1));
-        assert_eq!(tail.after(at(1, 1), 1), Next::Lost(at(1, 4)), "a gap");
-        tail.prepend(at(1, 2), entries(3..=4, 1, 1));
-        assert_eq!(indices(tail.after(at(1, 2), 1 << 20)), [3, 4, 5, 6]);
-        let found = [2, 3, 6, 7]
-            .map(|index| tail.entry(index).map(|(term, entry)| (term, entry.is_some())));
-        assert_eq!(found, [Some((1, false)), Some((1, true)), Some((2, true)), None]);
+    fn entries_from_the_wal_get_the_revisions_that_are_known() {
+        let tail = Tail::new(at(1, 4), 5);
+        let ends = |indices| {
+            let batches = tail.to_batches(&entries(indices, 1, 1), 0).unwrap().into_iter();
+            batches.map(|it| (last_of(&it).index, it.revision, it.is_partial)).collect::<Vec<_>>()
+        };
+        assert_eq!((ends(2..=3), ends(2..=4)), (vec![(3, 5, true)], vec![(4, 5, false)]));
+        tail.resize(0);
+        for index in 5..100_000 {
+            tail.push(&entries(index..=index, 1, 1), index.cast_signed() + 1, 1);
+        }
+        assert!(tail.0.lock().evicted.len() <= EVICTED_MAX);
+        for pair in ends(5..=99_998).windows(2) {
+            let [(before, ..), (index, revision, is_partial)] = *pair else { unreachable!() };
+            assert!(index - before < 64 && revision == index.cast_signed() + 1 && !is_partial);
+        }
     }
 
     #[test]

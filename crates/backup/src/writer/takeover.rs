@@ -3,19 +3,17 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use retcd_api::raftpb::Entry;
 use tokio::time::Instant;
 
 use super::heads::Heads;
 use super::lineage::{self, Found};
 use super::neighbours::Neighbours;
-use super::tail::Next;
 use super::{INSPECTION_INTERVAL, Member, Writer};
 use crate::catalog::{Catalog, LogObject};
 use crate::head::{Head, Slot};
-use crate::names::{HistoryName, LogName, Position};
+use crate::names::{HistoryName, LogName};
 use crate::upkeep::Findings;
-use crate::{Copy, Error, encryption};
+use crate::{Copy, Error, Store, bootstrap, encryption};
 
 /// How far the backup is behind when another member than the leader takes over. Each adds up to as much, so that they do not start
 /// together.
@@ -80,7 +78,7 @@ impl<M: Member> Writer<M> {
     /// The newest history that may be this member's, and the last one with its cluster ID.
     async fn newest(&mut self) -> Result<(Option<Catalog>, Option<HistoryName>), Error> {
         let Some(store) = &self.store else { return Ok((None, None)) };
-        let histories = lineage::histories(store, self.settings.cluster_id).await?;
+        let histories = lineage::histories(store, self.settings.identity.cluster_id).await?;
         let (keys, last) = (self.settings.keys.as_deref(), histories.last().copied());
         let newest = lineage::newest_possible(store, keys, &*self.member, &histories).await?;
         let Some(history) = newest else { return Ok((None, last)) };
@@ -130,9 +128,7 @@ impl<M: Member> Writer<M> {
             found => found,
         };
         let found = match found {
-            Ok(new @ Found::Nothing { .. }) if own.keys.is_none() => {
-                encryption::check_all_plain(store, self.is_invited).await.map(|()| new)
-            }
+            Ok(new @ Found::Nothing { .. }) => self.check_new_history(store).await.map(|()| new),
             found => found,
         };
         match &found {
@@ -148,6 +144,18 @@ impl<M: Member> Writer<M> {
             }
         }
         found
+    }
+
+    async fn check_new_history(&self, store: &Store) -> Result<(), Error> {
+        let (keys, record) = (self.settings.keys.as_deref(), self.member.manifest().history);
+        if keys.is_none() {
+            encryption::check_all_plain(store, self.is_invited).await?;
+        }
+        // The store may have been unreachable at the bootstrap.
+        if record.is_bootstrapped() && !self.member.memory().has_copy {
+            bootstrap::check(store, keys, &self.settings.identity, Some(&record)).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn take_over(&mut self) -> Result<(), Error> {
@@ -192,7 +200,7 @@ impl<M: Member> Writer<M> {
         let history = match &found {
             Found::Own(catalog) => catalog.history,
             Found::Nothing { earlier } => {
-                HistoryName { cluster_id: self.settings.cluster_id, earlier: *earlier }
+                HistoryName { cluster_id: self.settings.identity.cluster_id, earlier: *earlier }
             }
         };
         if self.read_changed_head(history).await?.is_some_and(|head| head.is_copying) {
@@ -238,31 +246,22 @@ impl<M: Member> Writer<M> {
 
     /// Begins to write, in the history that was found or in a new one.
     async fn write_from(&mut self, found: Found) -> Result<(), Error> {
-        let cluster_id = self.settings.cluster_id;
-        let catalog = match found {
-            Found::Own(catalog) => {
-                self.fill_gap(catalog.end().unwrap_or_default());
-                catalog
-            }
+        let cluster_id = self.settings.identity.cluster_id;
+        let (stored, catalog) = match found {
+            Found::Own(catalog) => (catalog.end().unwrap_or_default(), catalog),
             Found::Nothing { earlier } => {
-                Catalog { history: HistoryName { cluster_id, earlier }, ..Catalog::default() }
+                let history = HistoryName { cluster_id, earlier };
+                (self.tail.before(), Catalog { history, ..Catalog::default() })
             }
         };
         if self.store.is_none() {
             self.store = Some(self.place.open(true)?);
             self.sight = Some(self.place.look().await?);
         }
-        let end = catalog.end().unwrap_or_default();
-        let end = catalog.copies.iter().map(Copy::position).fold(end, Position::max);
-        let (stored, is_whole) = match self.tail.after(end, 0) {
-            Next::Batches(_) => (end, true),
-            Next::Lost(first) => (first, false),
-        };
-        let reaches_end = |copy: &Copy| catalog.reach(copy.position()) >= end;
-        let has_copy = catalog.copies.iter().any(reaches_end);
-        let has_gap = !is_whole || catalog.restorable_end() < end;
+        let has_copy = catalog.copies.iter().any(|copy| catalog.reach(copy.position()) >= stored);
+        let has_gap = catalog.restorable_end() < stored;
         self.gap = has_gap.then_some(stored.index);
-        self.needs_copy = !is_whole || !has_copy || catalog.newest_copy() < self.newest_copy;
+        self.needs_copy = !has_copy || catalog.newest_copy() < self.newest_copy;
         self.newest_copy = catalog.newest_copy();
         (self.heads, self.neighbours) = (Heads::default(), Neighbours::default());
         (self.tidying, self.findings, self.needed_after) = (None, Findings::default(), 0);
@@ -284,15 +283,5 @@ impl<M: Member> Writer<M> {
             "this member writes the backup"
         );
         Ok(())
-    }
-
-    /// After a restart the last entries before it may be missing in the store, and still be in Raft's log.
-    fn fill_gap(&self, end: Position) {
-        if let Next::Lost(first) = self.tail.after(end, 0) {
-            let missing = end.index + 1..=first.index;
-            let missing: Option<Vec<Entry>> =
-                missing.map(|index| self.member.entry(index)?.1).collect();
-            self.tail.prepend(end, missing.unwrap_or_default());
-        }
     }
 }

@@ -20,7 +20,7 @@ use retcd_backup::plan::{Location, Span};
 use retcd_backup::restore::{Moment, Restored, Work, restore};
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
 use retcd_backup::{
-    BackupLocation, Catalog, Clocks, Error, HistoryName, Keys, Logged, Manifest, Position, Proof,
+    BackupLocation, Catalog, Clocks, Error, HistoryName, Identity, Keys, Manifest, Position, Proof,
     Store, Tail,
 };
 use retcd_bbolt::{PageSize, Writer as FileWriter};
@@ -29,7 +29,9 @@ use retcd_state_machine::backend::{Backend, Size};
 use retcd_state_machine::{Config, Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::encryption::Keys as DiskKeys;
+use retcd_storage::wal::Excerpt;
 use retcd_testkit::fixture::Numbers;
+use tokio_stream::Stream;
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -138,10 +140,10 @@ impl writer::Member for Member {
         true
     }
 
-    fn entry(&self, index: u64) -> Option<Logged> {
-        let state = self.state.lock();
-        let at = usize::try_from(index).unwrap().checked_sub(1)?;
-        state.log.get(at).map(|entry| (entry.term, Some(entry.clone())))
+    fn read_wal(&self, after: u64, _: Position, _: usize) -> impl Stream<Item = Excerpt> {
+        let mut entries = self.state.lock().log.clone();
+        entries.retain(|entry| entry.index > after);
+        tokio_stream::once(Excerpt { before: (after, 1), entries })
     }
 
     async fn snapshot(&self) -> Result<Snapshot, Error> {
@@ -205,7 +207,7 @@ impl writer::Member for Member {
 
 fn settings(keys: Option<Keys>) -> Settings {
     Settings {
-        cluster_id: CLUSTER_ID,
+        identity: Identity { cluster_id: CLUSTER_ID, peer_urls: Vec::new() },
         member_id: 1,
         keys: keys.map(Arc::new),
         copy_interval: Duration::ZERO,

@@ -223,9 +223,9 @@ fn a_cluster_that_is_created_again_begins_another_history() {
         for (name, count) in [("second", 4), ("third", 10)] {
             let created = member(name);
             write(&store, &created, None, &|| put(&created, name, count)).await;
-            let question = restored(&store, None, &Moment::Newest).await.unwrap_err().to_string();
-            assert!(question.contains("--cluster abc: 10 keys"), "{question}");
-            assert!(question.contains("--cluster abc-2: 4 keys"), "{question}");
+            let question = restored(&store, None, &Moment::Newest).await.unwrap_err();
+            let Error::SeveralHistories(choices) = question else { panic!("{question}") };
+            assert!(choices[0].1.starts_with("10 keys") && choices[1].1.starts_with("4 keys"));
         }
         let to = tempfile::tempdir().unwrap();
         let only = Some("abc".parse::<HistoryName>().unwrap());
@@ -238,7 +238,8 @@ fn a_cluster_that_is_created_again_begins_another_history() {
         let keys_of_file = || Keys::read(&dir.path().join("key")).unwrap();
         let last = member("last");
         write(&store, &last, Some(keys_of_file()), &|| put(&last, "last", 3)).await;
-        assert_eq!(newest(Some(&keys_of_file())).await, keys(&last.reader));
+        let question = restored(&store, Some(&keys_of_file()), &Moment::Newest).await;
+        assert!(matches!(question, Err(Error::SeveralHistories(choices)) if choices.len() == 4));
         let restore = async |keys: Keys| {
             restore_in(dir.path(), &store, Some(&keys), only, &Moment::Time(time_ms), false).await
         };

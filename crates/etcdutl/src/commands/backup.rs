@@ -34,7 +34,7 @@ pub(super) const LIST: Command = Command {
 
 pub(super) const INIT: Command = Command {
     operands: "<directory or URL>",
-    short: "Lets the members start a new backup where the old one is missing",
+    short: "Lets members start a new backup, in place of a missing one or beside a former one",
     takes_files: true,
     ..Command::new("init", "", Action::Run(init))
 };
@@ -56,7 +56,24 @@ pub(super) fn wait_for<T>(
 ) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(&error))?;
-    runtime.block_on(request).map_err(|error| Failure::error(&error))
+    runtime.block_on(request).map_err(|error| match &error {
+        retcd_backup::Error::SeveralHistories(histories) => {
+            let choice = |(history, description): &(HistoryName, String)| {
+                format!("\n\ncluster {history}: {description}\n  {}", command_for(*history))
+            };
+            Failure::error(&format!("{error}:{}", histories.iter().map(choice).collect::<String>()))
+        }
+        _ => Failure::error(&error),
+    })
+}
+
+/// This command line, with `--cluster`.
+fn command_for(history: HistoryName) -> String {
+    let mut words: Vec<_> =
+        std::env::args_os().map(|it| it.to_string_lossy().into_owned()).collect();
+    let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
+    words.splice(end..end, ["--cluster".to_owned(), history.to_string()]);
+    shlex::try_join(words.iter().map(String::as_str)).expect("an argument has no NUL")
 }
 
 /// The flag `--cluster`.
@@ -74,7 +91,7 @@ pub(super) fn selected(invocation: &Invocation) -> Result<Option<HistoryName>, F
 pub(super) fn warn_of_histories(location: &Location<'_>) {
     let histories = location.histories.iter();
     let unreadable = histories.filter_map(|it| Some((it.plan.name(), it.unreadable.as_ref()?)));
-    for (history, error) in unreadable.chain(location.untrusted.iter().map(|it| (it.0, &it.1))) {
+    for (history, error) in unreadable {
         log::warn(&format!("cluster {history} is skipped: {error}"), &[]);
     }
     for [one, other] in location.concurrent() {
@@ -95,16 +112,13 @@ pub(super) fn warn_of_faults(location: &Location<'_>) {
     }
 }
 
-pub(super) fn warn_unless_chain(location: &Location<'_>) {
-    if !location.is_chain() {
-        log::warn("these histories do not continue each other, so a restore needs --cluster", &[]);
+pub(super) async fn warn_unless_chain(
+    location: &mut Location<'_>,
+) -> Result<(), retcd_backup::Error> {
+    if !location.is_chain().await? {
+        log::warn("no cluster here continues all the others, so a restore needs --cluster", &[]);
     }
-}
-
-pub(super) fn warn_of_omissions(location: &Location<'_>) {
-    for omission in &location.omissions {
-        log::warn(&omission.to_string(), &[]);
-    }
+    Ok(())
 }
 
 /// The revision and the time of the last state that can be restored.
@@ -151,11 +165,10 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     let rows = wait_for(async {
         let store = Store::open(&location, false)?;
         let mut rows = Vec::new();
-        let location = Location::survey(&store, keys.as_ref()).await?;
+        let mut location = Location::survey(&store, keys.as_ref()).await?;
         warn_of_histories(&location);
         warn_of_faults(&location);
-        warn_unless_chain(&location);
-        warn_of_omissions(&location);
+        warn_unless_chain(&mut location).await?;
         for surveyed in location.histories.iter().filter(|it| it.unreadable.is_none()) {
             let (history, bytes) = (surveyed.plan.name(), surveyed.plan.bytes());
             // Scripts wait for the first row as the sign of the first copy.

@@ -4,7 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use retcd_backup::plan::{Bracket, Location};
 use retcd_backup::restore::{self, Deleted, Moment, Restored, Work};
-use retcd_backup::{Error, HistoryName, Keys, Manifest, Store, format_time, is_running};
+use retcd_backup::writer::epoch_ms;
+use retcd_backup::{Error, HistoryName, Keys, Manifest, Shortfall, Store, format_time, is_running};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::NewCluster;
 use retcd_go_format::{duration, time};
@@ -24,6 +25,10 @@ pub(super) const TO_TIME: Flag = Flag::text(
     "",
     "point in time to restore: 2026-01-31T12:00:00Z, or 10m for ten minutes ago",
 );
+
+/// A cluster is stopped before it is restored, so its backup may have ended this long ago. It is
+/// the default of `backup verify --max-lag`.
+const OUTAGE_MAX: Duration = Duration::from_mins(10);
 
 pub(super) const COMMAND: Command = Command {
     operands: "--from <directory or URL> [options]",
@@ -61,6 +66,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let has_others = cluster_at(invocation, 0, None)?.members.len() > 1;
     let disk_keys = keys::read(invocation)?;
     let (to, member) = begin(invocation)?;
+    let current_from_ms = epoch_ms(SystemTime::now() - OUTAGE_MAX);
     let database = member.staging().backend_path();
     let (restored, revisions, same_state) = wait_for(async {
         let store = Store::open(flags.text("from"), false)?;
@@ -69,7 +75,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let revisions = UsedRevisions::at(&location);
         only.map_or(Ok(()), |history| location.select(history))?;
         let work = Work { database: &database, keys: &disk_keys };
-        let restored = restore(invocation, &mut location, &moment, work).await?;
+        let restored = restore(invocation, &mut location, &moment, current_from_ms, work).await?;
         let same_state = match moment {
             _ if !has_others => None,
             _ if restored.is_first_of_revision => Some(Moment::Revision(restored.point.revision)),
@@ -109,11 +115,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Restores a database, and logs all that casts doubt on it.
+/// Restores a database, and logs all that casts doubt on it. A backup that ends before
+/// `current_from_ms` has stopped, so its last deletion may not be the cluster's.
 pub(super) async fn restore(
     invocation: &Invocation,
     location: &mut Location<'_>,
     moment: &Moment,
+    current_from_ms: i64,
     work: Work<'_>,
 ) -> Result<Restored, Error> {
     backup::warn_of_histories(location);
@@ -123,10 +131,17 @@ pub(super) async fn restore(
     let accepts_loss = invocation.flags.bool(ACCEPT_LOSS.name);
     let restored = restore::restore(location, moment, accepts_loss, work).await;
     backup::warn_of_faults(location);
-    if !matches!(restored, Err(Error::Undecided(_))) {
-        backup::warn_of_omissions(location);
+    let mut restored = restored?;
+    let end_ms = location.histories.last().map_or(0, |it| it.extent.last.time_ms);
+    if matches!(moment, Moment::BeforeDelete(_)) && end_ms < current_from_ms {
+        let shortfall =
+            Shortfall::LaterDeletion { time_ms: end_ms, revision: restored.point.revision };
+        if !accepts_loss {
+            let Restored { history, point, .. } = restored;
+            return Err(Error::Short { history, point, shortfall: shortfall.into() });
+        }
+        restored.shortfall.get_or_insert(shortfall);
     }
-    let restored = restored?;
     restored.bracket.into_iter().for_each(log_bracket);
     if let Some(shortfall) = &restored.shortfall {
         log::warn(&format!("as accepted, data may be lost: {shortfall}"), &[]);

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use retcd_backup::plan::{Location, Surveyed};
+use retcd_backup::plan::{Location, Role, Surveyed};
 use retcd_backup::restore::{Work, prove};
-use retcd_backup::writer::now_ms;
-use retcd_backup::{Error, Store, format_time};
+use retcd_backup::{Error, Store, format_time, writer};
 use retcd_command_line::units::size;
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation, write_out};
 use retcd_go_format::duration;
@@ -13,22 +12,22 @@ use retcd_storage::encryption;
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
 use crate::unfinished::Scratch;
-use crate::{keys, log, progress};
+use crate::{keys, progress};
 
 const RESTORE: Flag = Flag::bool(
     "restore",
     "also restore into $TMPDIR, and compare with a hash that the running cluster recorded",
 );
 
-const MAX_LAG: Flag =
-    Flag::duration("max-lag", "0s", "fail if the backup ended longer ago than this; 0 only warns");
-
-/// Far more than a running cluster needs between two heads.
-const LAG_WARNING: Duration = Duration::from_secs(600);
+const MAX_LAG: Flag = Flag::duration(
+    "max-lag",
+    "10m0s",
+    "fail if the backup ended longer ago than this; 0 = no limit",
+);
 
 pub(super) const COMMAND: Command = Command {
     operands: "<directory or URL>",
-    short: "Reads a whole backup and reports damage",
+    short: "Reads a whole backup, and fails if it is damaged or has stopped",
     flags: &[KEY_FILE, ALLOW_UNENCRYPTED, CLUSTER, RESTORE, MAX_LAG],
     takes_files: true,
     ..Command::new("verify", "", Action::Run(run))
@@ -55,27 +54,29 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     };
     let work = scratch.as_ref().map(|(database, keys, _)| Work { database, keys });
     let max_lag = Some(invocation.flags.duration(MAX_LAG.name)).filter(|lag| !lag.is_zero());
+    let max_lag = max_lag.unwrap_or(Duration::MAX);
     let mut report = Report::default();
     wait_for(async {
         let store = Store::open(&String::from_utf8_lossy(location), false)?;
         let mut location = Location::survey(&store, keys.as_ref()).await?;
         only.map_or(Ok(()), |history| location.select(history))?;
         backup::warn_of_histories(&location);
-        backup::warn_unless_chain(&location);
-        backup::warn_of_omissions(&location);
+        backup::warn_unless_chain(&mut location).await?;
         // Now, since reading a large backup takes a while.
-        for surveyed in location.histories.iter().filter(|it| !location.is_superseded(it)) {
-            if let Some(stale) = staleness(surveyed, max_lag.unwrap_or(LAG_WARNING)) {
-                log::warn(&stale, &[]);
-                let hint =
-                    if location.histories.len() > 1 { " (--cluster selects another)" } else { "" };
-                report.failures.extend(max_lag.map(|_| stale + hint));
+        let now_ms = writer::now_ms();
+        let roles = location.roles(now_ms, max_lag.as_millis().try_into().unwrap_or(u64::MAX));
+        for (surveyed, role) in location.histories.iter_mut().zip(roles) {
+            match role {
+                Role::Current => {
+                    report.failures.extend(staleness(surveyed, now_ms, max_lag));
+                    report.add(&store, surveyed, work).await?;
+                }
+                Role::Earlier if surveyed.unreadable.is_none() && surveyed.plan.has_had_copy() => {
+                    report.add(&store, surveyed, None).await?;
+                }
+                Role::Earlier => {}
+                Role::Former => report.lines.push(describe_former(&store, surveyed)),
             }
-        }
-        let superseded = location.histories.iter().map(|it| location.is_superseded(it));
-        let superseded: Vec<bool> = superseded.collect();
-        for (surveyed, is_superseded) in location.histories.iter_mut().zip(superseded) {
-            report.add(&store, surveyed, is_superseded, work).await?;
         }
         Ok(())
     })?;
@@ -92,15 +93,24 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
 }
 
+fn describe_former(store: &Store, surveyed: &Surveyed<'_>) -> String {
+    let (history, end) = (surveyed.plan.name(), format_time(surveyed.extent.last.time_ms));
+    format!(
+        "former cluster {history}: not checked; it ended at {end}, and never expires. When you no \
+         longer need it, delete {}/{history}\n",
+        store.location().trim_end_matches('/')
+    )
+}
+
 /// Why a history is not known to be current.
-fn staleness(surveyed: &Surveyed<'_>, max_lag: Duration) -> Option<String> {
+fn staleness(surveyed: &Surveyed<'_>, now_ms: i64, max_lag: Duration) -> Option<String> {
     let end_ms = surveyed.extent.spans.last()?.last.time_ms;
-    let (history, end, now_ms) = (surveyed.plan.name(), format_time(end_ms), now_ms());
+    let (history, end) = (surveyed.plan.name(), format_time(end_ms));
     let distance = Duration::from_millis(now_ms.abs_diff(end_ms));
     let text = duration::format(Duration::from_secs(distance.as_secs()));
     (distance > max_lag).then(|| {
         if end_ms < now_ms {
-            format!("the backup of cluster {history} ended {text} ago, at {end}")
+            format!("the backup of cluster {history} ended {text} ago, at {end}; see --max-lag")
         } else {
             format!("the backup of cluster {history} ends in {text}, at {end}: a clock is wrong")
         }
@@ -112,7 +122,6 @@ impl Report {
         &mut self,
         store: &Store,
         surveyed: &mut Surveyed<'_>,
-        is_superseded: bool,
         work: Option<Work<'_>>,
     ) -> Result<(), Error> {
         let history = surveyed.plan.name();
@@ -124,17 +133,6 @@ impl Report {
         let ticker = progress::of_backup_reads("verify", store);
         surveyed.verify().await?;
         drop(ticker);
-        let Surveyed { plan, extent, .. } = &*surveyed;
-        if is_superseded
-            && extent.spans.is_empty()
-            && !plan.has_had_copy()
-            && plan.faults().is_empty()
-        {
-            eprintln!(
-                "cluster {history} ended before its first copy, and a later one has followed"
-            );
-            return Ok(());
-        }
         let (shortfall, end) = (backup::shortfall(surveyed), backup::describe_end(surveyed));
         let Surveyed { plan, extent, .. } = surveyed;
         for fault in plan.faults() {

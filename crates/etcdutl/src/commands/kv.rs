@@ -2,12 +2,14 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use prost::Message;
 use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use retcd_api::prefix_end;
 use retcd_backup::plan::Location;
 use retcd_backup::restore::{Deleted, Moment, Work};
+use retcd_backup::writer::{LAG_MAX, epoch_ms};
 use retcd_backup::{Store, format_time};
 use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, write_out};
@@ -25,6 +27,8 @@ use crate::unfinished::Scratch;
 use crate::{keys, log, progress};
 
 const CHUNK_BYTES: usize = 1 << 20;
+/// A deletion right before the command takes this long to reach a healthy backup.
+const UPLOAD_TIME: Duration = Duration::from_secs(2);
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",
@@ -39,7 +43,8 @@ const EXPORT: Command = Command {
     long: "Writes the keys under a prefix to stdout, as JSON lines for `etcdctl kv import`. \
            A backup is restored into $TMPDIR for this, which needs space for the whole database.\n\n\
            --before-delete selects the last deletion of a key without a lease under the prefix. \
-           If a key follows it, it selects the last deletion of that key.",
+           If a key follows it, it selects the last deletion of that key. \
+           It needs a backup that is still being written.",
     flags: &[
         Flag::text("from", "", "snapshot file, or location of a backup").required(),
         KEY_FILE,
@@ -98,7 +103,13 @@ fn export_snapshot(
             let advice = "if it was saved before the deletion, omit --before-delete";
             let none = format!("the snapshot has no deletion of {deleted}; {advice}");
             let deletion = deletion.ok_or_else(|| Failure::error(&none))?;
-            warn_of_end(deletion, &format!("the snapshot has; {advice}"));
+            if !invocation.flags.bool(ACCEPT_LOSS.name) {
+                return Err(Failure::error(&format!(
+                    "a snapshot may lack the last deletion; {advice}. If its last one is the \
+                     accident, use --to-revision {}",
+                    deletion - 1
+                )));
+            }
             deletion - 1
         }
     };
@@ -111,28 +122,21 @@ fn export_backup(invocation: &Invocation, prefix: &[u8], moment: &Moment) -> Res
     let disk_keys = if keys.is_some() { Keys::random() } else { keys::read(invocation)? };
     let scratch = Scratch::make()?;
     let work = Work { database: &scratch.database(), keys: &disk_keys };
+    let current_from_ms = epoch_ms(SystemTime::now() - LAG_MAX);
+    if matches!(moment, Moment::BeforeDelete(_)) {
+        std::thread::sleep(UPLOAD_TIME);
+    }
     let restored = wait_for(async {
         let store = Store::open(invocation.flags.text("from"), false)?;
         let _ticker = progress::of_backup_reads("read the backup", &store);
         let mut location = Location::read(&store, keys.as_ref()).await?;
         only.map_or(Ok(()), |history| location.select(history))?;
-        backup_restore::restore(invocation, &mut location, moment, work).await
+        backup_restore::restore(invocation, &mut location, moment, current_from_ms, work).await
     })?;
     let (revision, cluster) = (restored.point.revision, Some(restored.history.cluster_id));
     let time = format_time(restored.point.time_ms);
     log::info("read a backup", &[("revision", &revision.to_string()), ("time", &time)]);
-    if matches!(moment, Moment::BeforeDelete(_)) {
-        warn_of_end(revision + 1, "the backup has; check that the backup ends after the accident");
-    }
     export(&open(restored.backend)?, &Header { prefix: prefix.to_vec().into(), cluster, revision })
-}
-
-/// A source that ends before the accident can still have an older, intended deletion.
-fn warn_of_end(deletion: i64, advice: &str) {
-    log::warn(
-        &format!("using the state before revision {deletion}, the last deletion that {advice}"),
-        &[],
-    );
 }
 
 fn open(backend: Arc<dyn Backend>) -> Result<Reader, Failure> {

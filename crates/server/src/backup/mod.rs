@@ -1,6 +1,7 @@
 //! The member's part of a continuous backup: hands the database and the log to [`retcd_backup`], on
 //! a thread of its own.
 
+mod headroom;
 mod source;
 mod status;
 
@@ -8,10 +9,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use retcd_backup::writer::{Retention, Settings, Status, Writer};
-use retcd_backup::{BackupLocation, Error, Keys, Tail};
+use retcd_backup::{BackupLocation, Error, Identity, Keys, Tail};
 use retcd_config::{self as config, Config};
 use retcd_ports::runtime;
 use retcd_state_machine::Reader;
+use retcd_storage::encryption;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -39,12 +41,16 @@ impl Backup {
         node: Node,
         reader: Reader,
         tail: Arc<Tail>,
+        disk_keys: encryption::Keys,
         background: Handle,
     ) -> Result<Self, Error> {
         let keys = backup.key_file.as_deref().map(Keys::read).transpose()?;
         let place = BackupLocation::new(&backup.location, &config.data_dir)?;
         let settings = Settings {
-            cluster_id: node.local.cluster_id(),
+            identity: Identity {
+                cluster_id: node.local.cluster_id(),
+                peer_urls: config.known_peer_urls(),
+            },
             member_id: node.local.member_id(),
             keys: keys.map(Arc::new),
             copy_interval: backup.copy_interval,
@@ -53,7 +59,8 @@ impl Backup {
         let location = backup.location.clone();
         let (status, stop) = (Arc::new(Status::default()), CancellationToken::new());
         let backup = (tail.clone(), status.clone(), stop.clone());
-        let member = Arc::new(BackupSource { config, location, node, reader, background });
+        let member =
+            Arc::new(BackupSource { config, location, node, reader, disk_keys, background });
         let run = move || {
             // Niceness is per thread (and inherited by new threads) only on Linux. Elsewhere it
             // would affect the whole process.

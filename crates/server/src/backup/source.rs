@@ -4,22 +4,34 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_backup::writer::{self, Memory, Snapshot};
-use retcd_backup::{Clocks, Error, Logged, Manifest, Position, Proof};
+use retcd_backup::{Clocks, Error, Manifest, Position, Proof};
 use retcd_config::Config;
-use retcd_peer::Chunks;
+use retcd_peer::{Chunks, chunks};
 use retcd_state_machine::backend::Size;
 use retcd_state_machine::state_hash::StateHash;
 use retcd_state_machine::{DurableState, Reader};
+use retcd_storage::encryption::Keys;
+use retcd_storage::fs::RealFs;
+use retcd_storage::wal::{Excerpt, ExcerptReader};
 use retcd_storage_thread::{Destination, Export};
 use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use tokio_stream::Stream;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::headroom;
 use crate::membership::publish::publish_backup_copy;
 use crate::node::Node;
+
+/// The pauses before the attempts to read the WAL. A write or a purge may disturb one, and a leader
+/// may apply an entry before it has written it.
+const WAL_PAUSES: [Duration; 3] =
+    [Duration::ZERO, Duration::from_millis(200), Duration::from_secs(2)];
 
 pub(super) struct BackupSource {
     pub(super) config: Arc<Config>,
@@ -27,6 +39,8 @@ pub(super) struct BackupSource {
     pub(super) location: String,
     pub(super) node: Node,
     pub(super) reader: Reader,
+    /// The keys of the WAL.
+    pub(super) disk_keys: Keys,
     /// The runtime for proposals and read barriers, since the backup thread has no mailbox for their answers.
     pub(super) background: Handle,
 }
@@ -45,14 +59,60 @@ impl writer::Member for BackupSource {
         matches!(barrier.await, Ok(Ok(())))
     }
 
-    fn entry(&self, index: u64) -> Option<Logged> {
-        self.node.status.logged(index)
+    fn read_wal(
+        &self,
+        mut after: u64,
+        until: Position,
+        bytes: usize,
+    ) -> impl Stream<Item = Excerpt> + Send {
+        let dir = self.node.local.profile().layout.wal_dir();
+        let mut reader = ExcerptReader::new(dir, self.disk_keys.clone(), bytes);
+        let (sender, excerpts) = mpsc::channel(1);
+        tokio::task::spawn_blocking(move || {
+            // The term is unknown after a database has come from another member.
+            while after < until.index && until.term > 0 {
+                let Some(excerpt) = WAL_PAUSES.into_iter().find_map(|pause| {
+                    std::thread::sleep(pause);
+                    let read = reader.read(&RealFs, after, (until.index, until.term));
+                    read.inspect_err(|error| tracing::debug!(%error, "cannot read the WAL")).ok()?
+                }) else {
+                    return;
+                };
+                after = excerpt.last_index();
+                if sender.blocking_send(excerpt).is_err() {
+                    return;
+                }
+            }
+        });
+        ReceiverStream::new(excerpts)
     }
 
     async fn snapshot(&self) -> Result<Snapshot, Error> {
-        let export = self.node.database.exporter().for_client(Destination::Backup).await;
-        let Export { state, chunks, .. } =
+        let (node, reader) = (&self.node, &self.reader);
+        let mut space_runs_short = Box::pin(headroom::watch(node, reader, &self.config).await);
+        let destination = Destination::Backup { expected_bytes: reader.size().in_use_bytes };
+        let export = node.database.exporter().for_client(destination).await;
+        let Export { state, chunks: mut source, .. } =
             export.map_err(|error| Error::Source(error.message().to_owned()))?;
+        // The export pins the database until its receiver is dropped, however slow the upload is.
+        let (sender, chunks) = chunks();
+        self.background.spawn(async move {
+            let forward = async {
+                while let Some(chunk) = source.next().await? {
+                    sender.send(chunk).await?;
+                }
+                Ok(())
+            };
+            let result = tokio::select! {
+                result = forward => result,
+                error = &mut space_runs_short => Err(error),
+            };
+            drop(source);
+            match result {
+                Ok(()) => drop(sender.finish().await),
+                Err(error) => sender.fail(error).await,
+            }
+        });
         let DurableState { index, term, .. } = state;
         // Read after the export, so it is an upper bound for the exported state.
         let revision = self.reader.revision();
@@ -86,7 +146,16 @@ impl writer::Member for BackupSource {
     }
 
     async fn hash(&self) -> Result<Proof, Error> {
-        let hashed = self.node.database.exporter().hash().await;
+        // The hash keeps the keys of an unfinished compaction in memory.
+        let finished =
+            self.node.database.storage().compacted(self.reader.compacted_revision()).await;
+        finished.map_err(|error| Error::Source(error.message().to_owned()))?;
+        let space_runs_short = headroom::watch(&self.node, &self.reader, &self.config).await;
+        let exporter = self.node.database.exporter();
+        let hashed = tokio::select! {
+            hashed = exporter.hash() => hashed,
+            error = space_runs_short => return Err(Error::Source(error.to_string())),
+        };
         let (DurableState { term, index, .. }, StateHash { revision, hash }) =
             hashed.map_err(|error| Error::Source(error.message().to_owned()))?;
         Ok(Proof { position: Position { term, index }, revision, hash })

@@ -2,15 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use retcd_api::retcdpb::BackupState;
 use retcd_backup::Tail;
-use retcd_backup::writer::Status;
+use retcd_backup::writer::{LAG_MAX, Status};
 use retcd_telemetry::metrics::Metrics;
-
-/// A backup that is further behind is reported like an alarm.
-const LAG_MAX: Duration = Duration::from_secs(60);
 
 /// The backup's progress, for metrics and the member's status. Clones share the state.
 #[derive(Clone)]
@@ -46,10 +42,17 @@ impl BackupStatus {
             return Some(format!("etcdserver: backup: {problem}"));
         }
         let lag = self.tail.lag();
-        if lag <= LAG_MAX {
+        let silence = self.status.last_success.lock().map_or_default(|at| at.elapsed());
+        let behind = if lag > LAG_MAX {
+            format!("etcdserver: the backup is {} s behind", lag.as_secs())
+        } else if silence > LAG_MAX {
+            format!(
+                "etcdserver: the backup has not been written or read for {} s",
+                silence.as_secs()
+            )
+        } else {
             return None;
-        }
-        let behind = format!("etcdserver: the backup is {} s behind", lag.as_secs());
+        };
         Some(match &*self.status.last_error.lock() {
             Some(error) => format!("{behind}: {error}"),
             None => behind,

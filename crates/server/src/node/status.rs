@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
-use retcd_backup::Logged;
 use retcd_replica::Replica;
 use retcd_state_machine::cluster::MemberKind;
 use tokio::sync::Notify;
@@ -117,12 +116,6 @@ impl Status {
     /// Why members cannot catch up with this leader.
     pub(crate) fn outrun_members(&self) -> Vec<String> {
         self.outrun.lock().values().cloned().collect()
-    }
-
-    /// The term at `index` in Raft's log, with the entry if it is still in memory.
-    pub(crate) fn logged(&self, index: u64) -> Option<Logged> {
-        let raft = self.replica.raft();
-        Some((raft.term_of(index)?, raft.entry(index).cloned()))
     }
 
     /// Waits until this member has applied the first entry of a new leader, which may be itself.

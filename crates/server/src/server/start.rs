@@ -223,6 +223,7 @@ impl Member {
                     node.clone(),
                     reader.clone(),
                     tail,
+                    encryption.keys.clone(),
                     background,
                 )
             })

@@ -236,6 +236,11 @@ impl HistoryRecord {
         self.start_revision
     }
 
+    /// Whether the log is known to have begun with an empty store.
+    pub fn is_bootstrapped(&self) -> bool {
+        self.fork.is_none() && self.start_revision == Some(FIRST_REVISION)
+    }
+
     pub fn applied(&self) -> u64 {
         self.applied
     }
@@ -261,6 +266,10 @@ impl HistoryRecord {
             fork.parent.is_some_and(|parent| other.id == Some(parent))
                 || fork.mark.is_some_and(|mark| other.marks.contains(&mark))
         })
+    }
+
+    pub fn has_mark(&self, mark: Mark) -> bool {
+        self.marks.contains(&mark)
     }
 
     /// Whether both logs have a publication in common, and so were the same log at that time.

@@ -183,7 +183,7 @@ impl ExcerptReader {
 }
 
 impl Excerpt {
-    fn last_index(&self) -> u64 {
+    pub fn last_index(&self) -> u64 {
         self.before.0 + self.entries.len() as u64
     }
 }

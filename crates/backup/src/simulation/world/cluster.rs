@@ -17,16 +17,19 @@ use retcd_state_machine::schema::Bucket;
 use retcd_state_machine::state_hash::state_hash;
 use retcd_state_machine::{Config, StateMachine};
 use retcd_storage::backend::stream::Encoder;
+use retcd_storage::wal::Excerpt;
 use retcd_testkit::fixture::Numbers;
+use tokio_stream::Stream;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::simulation::excerpts;
 use crate::simulation::faulty_store::FaultyStore;
 pub(super) use crate::simulation::now_ms as true_ms;
 use crate::writer::{Member, Memory, Settings, Snapshot, Writer};
-use crate::{BackupLocation, Clocks, Error, Logged, Manifest, Position, Proof, Tail};
+use crate::{BackupLocation, Clocks, Error, Manifest, Position, Proof, Tail};
 
-/// Entries that a member still has in Raft's log.
-const LOG_ENTRIES: u64 = 40;
+/// Entries that a member still has in its WAL.
+const LOG_ENTRIES: u64 = 80;
 /// The field `cluster_member_attr_set` of a request.
 const PUBLICATION_TAG: u32 = 1301;
 pub(super) const KEYS: u64 = 6;
@@ -136,8 +139,7 @@ impl Shared {
 
 impl Cluster {
     pub(super) fn bootstrap(size: usize, store: &FaultyStore, settings: &Settings) -> Self {
-        let settings = Settings { cluster_id: 1, ..settings.clone() };
-        Cluster::start_from(&MemoryBackend::new(), Pairs::new(), size, store, &settings)
+        Cluster::start_from(&MemoryBackend::new(), Pairs::new(), size, store, settings)
     }
 
     /// Starts a cluster whose members have this database, with these keys in it.
@@ -181,7 +183,7 @@ impl Cluster {
     }
 
     pub(super) fn id(&self) -> u64 {
-        self.settings.cluster_id
+        self.settings.identity.cluster_id
     }
 
     pub(super) fn size(&self) -> usize {
@@ -206,7 +208,7 @@ impl Cluster {
     }
 
     pub(super) fn restart_with(&mut self, settings: &Settings) {
-        self.settings = Settings { cluster_id: self.id(), ..settings.clone() };
+        self.settings = Settings { identity: self.settings.identity.clone(), ..settings.clone() };
         self.shared.lock().has_key = settings.keys.is_some();
         (0..self.size()).for_each(|member| self.start(member));
     }
@@ -217,6 +219,8 @@ impl Cluster {
         let mut shared = self.shared.lock();
         let node = &mut shared.nodes[id];
         node.tail = Arc::new(Tail::new(node.position, node.machine.reader().revision()));
+        // Every second start has memory for only a few entries.
+        node.tail.resize(if node.position.index.is_multiple_of(2) { 400 } else { 1 << 20 });
         let (tail, store) = (node.tail.clone(), self.store.for_process());
         shared.publish(id);
         drop(shared);
@@ -315,13 +319,12 @@ impl Member for SimulatedMember {
         !self.shared.lock().nodes[self.id].is_cut_off
     }
 
-    fn entry(&self, index: u64) -> Option<Logged> {
+    fn read_wal(&self, after: u64, until: Position, _: usize) -> impl Stream<Item = Excerpt> {
         let shared = self.shared.lock();
         let applied = shared.nodes[self.id].position.index;
-        let at = index.checked_sub(shared.states[0].entry.index + 1)?;
-        let state = shared.states.get(usize::try_from(at).unwrap() + 1)?;
-        let is_logged = index <= applied && index + LOG_ENTRIES > applied;
-        is_logged.then(|| (state.entry.term, Some(state.entry.clone())))
+        let entries = shared.states.iter().map(|state| &state.entry);
+        let wal = entries.filter(|it| it.index > 0 && it.index + LOG_ENTRIES >= applied);
+        excerpts(&wal.cloned().collect::<Vec<_>>(), after, until)
     }
 
     async fn snapshot(&self) -> Result<Snapshot, Error> {

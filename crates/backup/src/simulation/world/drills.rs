@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use super::cluster::{Cluster, KEYS, Pairs, State, true_ms};
 use super::{SECOND, World};
-use crate::plan::{Location, Omission};
+use crate::plan::Location;
 use crate::restore::{Deleted, Moment, Restored, Work, restore};
 use crate::simulation::faulty_store::FaultyStore;
 use crate::writer::Settings;
@@ -34,7 +34,6 @@ const BUMP: i64 = 1_000_000;
 pub(super) struct Outcome {
     restored: Restored,
     keys: Pairs,
-    omissions: Vec<Omission>,
     layout: Layout,
     dir: NewDataDir,
     _root: TempDir,
@@ -76,14 +75,14 @@ impl World {
         sleep(SECOND * 10).await;
         self.check();
         let (revision, parent) = (self.cluster().revision(), self.cluster().id());
-        let first = Moment::Revision(revision - i64::try_from(self.numbers.below(30)).unwrap());
+        let lost = i64::try_from(self.numbers.below(45)).unwrap();
+        let first = if lost < 30 { Moment::Revision(revision - lost) } else { Moment::Newest };
         let Ok(outcome) = self.restore(&first, None).await else { return self.resume() };
         let (forked_at, source) = (outcome.restored.point.revision, outcome.restored.history);
         let settings = self.settings.clone();
         let lacks_key = settings.keys.is_some() && self.numbers.below(3) == 0;
         let keys = settings.keys.clone().filter(|_| !lacks_key);
         self.start_restored(outcome, &Settings { keys, ..settings });
-        let first_revision = self.cluster().revision();
         if self.numbers.below(2) == 0 {
             self.work(10).await;
         }
@@ -92,14 +91,12 @@ impl World {
         self.check();
         let ends = self.ledger.restorable(parent).into_iter().map(|(_, range)| *range.end());
         let end = self.revision_at(parent, ends.max().unwrap_or(0));
-        if let Ok(second) = self.restore(&Moment::Newest, None).await
-            && second.restored.history.cluster_id != parent
-            && source.cluster_id == parent
-            && forked_at < end
-        {
-            assert!(second.restored.point.revision > first_revision, "a fork hides its parent");
-            let is_shown = |it: &Omission| it.parent.point.revision >= end;
-            assert!(second.omissions.iter().any(is_shown), "the parent's end is not shown");
+        if let Ok(second) = self.restore(&Moment::Newest, None).await {
+            let is_fork = second.restored.history.cluster_id != parent;
+            assert!(
+                !is_fork || source.cluster_id == parent && forked_at >= end,
+                "a fork hides its parent"
+            );
         }
         self.resume();
     }
@@ -131,8 +128,8 @@ impl World {
         let database = LmdbBackend::open(&layout.backend_path(), Options::default()).unwrap();
         let database = in_memory(&database);
         assert_eq!(keys_in(Arc::new(database.copy())), keys);
-        let (size, settings) =
-            (self.cluster().size(), Settings { cluster_id: id, ..settings.clone() });
+        let (size, mut settings) = (self.cluster().size(), settings.clone());
+        settings.identity.cluster_id = id;
         self.clusters.push(Cluster::start_from(&database, keys, size, &self.store, &settings));
     }
 
@@ -160,12 +157,8 @@ impl World {
             self.clusters.iter().flat_map(|it| self.ledger.restorable(it.id())).collect();
         let dir = NewDataDir::begin(layout.clone()).unwrap();
         let result = self.attempt(&self.store.clone(), &dir, moment, history).await;
-        println!(
-            "{}: {moment:?} {history:?}: {:?}",
-            true_ms(),
-            result.as_ref().map(|it| it.0.point)
-        );
-        let (restored, omissions) = result?;
+        println!("{}: {moment:?} {history:?}: {:?}", true_ms(), result.as_ref().map(|it| it.point));
+        let restored = result?;
         let keys = keys_in(restored.backend.clone());
         let ends = reachable.iter().filter(|it| it.0 == restored.history).map(|it| *it.1.end());
         let last_index = ends.max().unwrap_or(0);
@@ -174,7 +167,7 @@ impl World {
             let end = self.revision_at(restored.history.cluster_id, last_index);
             assert!(restored.point.revision >= end, "the backup reaches revision {end}");
         }
-        Ok(Outcome { restored, keys, omissions, layout, dir, _root: root })
+        Ok(Outcome { restored, keys, layout, dir, _root: root })
     }
 
     async fn attempt(
@@ -183,7 +176,7 @@ impl World {
         dir: &NewDataDir,
         moment: &Moment,
         history: Option<HistoryName>,
-    ) -> Result<(Restored, Vec<Omission>), Error> {
+    ) -> Result<Restored, Error> {
         let (store, keys) = (store.open(), self.settings.keys.clone());
         let mut location = match self.numbers.below(2) {
             0 => Location::read(&store, keys.as_deref()).await?,
@@ -194,7 +187,7 @@ impl World {
         sleep(Duration::from_secs([0, 0, 70][self.numbers.index(3)])).await;
         let (database, keys) = (dir.staging().backend_path(), encryption::Keys::default());
         let work = Work { database: &database, keys: &keys };
-        Ok((restore(&mut location, moment, false, work).await?, location.omissions))
+        restore(&mut location, moment, false, work).await
     }
 
     /// `last_index` is the end of the history when the restore began.

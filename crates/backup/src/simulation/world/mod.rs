@@ -29,6 +29,7 @@ use self::cluster::{Cluster, true_ms};
 use self::ledger::Ledger;
 use super::faulty_store::{Faults, FaultyStore};
 use super::{MINUTE, keys, simulate};
+use crate::Identity;
 use crate::plan::Location;
 use crate::restore::Moment;
 use crate::writer::{Retention, Settings};
@@ -53,7 +54,7 @@ impl World {
             copies: [0, 0, 1, 2, 3][numbers.index(5)],
         };
         let settings = Settings {
-            cluster_id: 0,
+            identity: Identity { cluster_id: 1, peer_urls: Vec::new() },
             member_id: 0,
             keys: keys([&[][..], &[1]][numbers.index(2)]),
             copy_interval: SECOND * [20, 60, 150][numbers.index(3)],

@@ -162,8 +162,12 @@ fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
             command.args(["kv", "export", "app/", "--from", &snapshot]).args(args).output();
         output.map(|it| String::from_utf8([it.stdout, it.stderr].concat()).unwrap()).unwrap()
     };
-    assert!(export(&["--before-delete"]).contains(":5}\n{\"key\":\"app/a\",\"value\":\"2\"}\n"));
-    assert!(export(&["--before-delete", "app/old"]).contains(":2}\n{\"key\":\"app/old\""));
+    assert!(export(&["--before-delete"]).contains("may lack the last deletion"));
+    let accept = "--accept-data-loss";
+    assert!(
+        export(&["--before-delete", accept]).contains(":5}\n{\"key\":\"app/a\",\"value\":\"2\"}\n")
+    );
+    assert!(export(&["--before-delete", "app/old", accept]).contains(":2}\n{\"key\":\"app/old\""));
     assert!(export(&["--to-revision=10"]).contains("\"ttl\":600}\n{\"count\":2}\n"));
     assert!(export(&["--to-revision=99"]).contains("has revisions 1 to 12, not 99"));
 

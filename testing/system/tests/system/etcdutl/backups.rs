@@ -104,23 +104,24 @@ async fn a_first_attempt_does_not_hide_the_newer_state() {
     assert!(text.contains("restorable up to revision 4 of 20"), "{text}");
     let start = first_revision(&text);
     site.wait_for_revision(start).await;
-    let shows_both = |text: &str, keys: &str| {
-        let ends = text.lines().filter(|line| line.contains("--from 'backup' --cluster"));
-        let ends: Vec<_> = ends.collect();
-        assert!(ends[0].contains("revision 4 of") && ends[0].contains("3 keys"), "{text}");
-        assert!(ends[1].contains(keys), "{text}");
-    };
-    let (succeeds, text) = site.run("restore --from backup --data-dir second");
-    assert!(!succeeds && !site.path("second").exists(), "{text}");
-    shows_both(&text, "1 keys");
-    assert!(site.run("restore --from backup --data-dir explicit --to-revision 3").0);
-
     put(&first, &["d"]);
     site.wait_for_revision(start + 1).await;
     let (succeeds, text) = site.run("restore --from backup --data-dir second");
-    assert!(succeeds, "{text}");
-    shows_both(&text, "2 keys");
+    assert!(!succeeds && !site.path("second").exists(), "{text}");
+    let choices: Vec<_> = text.split("\n\n").skip(1).collect();
+    assert!(choices[0].contains(": 3 keys") && choices[1].contains(": 2 keys"), "{text}");
+    let former = choices[0].trim_end().rsplit(' ').next().unwrap();
+    let (_, command) = choices[0].split_once("etcdutl ").unwrap();
+    let (succeeds, text) = site.run(command);
+    assert!(succeeds && text.contains(r#""revision": "4""#), "{text}");
     assert!(first_revision(&text) > start + 1, "{text}");
+
+    let verify = || site.run("backup verify backup");
+    let (succeeds, text) = verify();
+    assert!(succeeds && text.contains(&format!("delete backup/{former}\n")), "{text}");
+    std::fs::remove_dir_all(site.path("backup").join(former)).unwrap();
+    let (succeeds, text) = verify();
+    assert!(succeeds && !text.contains("former") && !text.contains("warn"), "{text}");
 }
 
 #[tokio::test]
@@ -254,7 +255,7 @@ async fn verify_reports_an_old_end_and_removes_what_a_killed_drill_has_left() {
     put(&member, &["a"]);
     site.wait_for_revision(2).await;
     drop(member);
-    let (succeeds, text) = site.run("backup verify backup --max-lag 1h");
+    let (succeeds, text) = site.run("backup verify backup");
     assert!(succeeds && !text.contains("warn"), "{text}");
     assert!(text.contains("restorable up to revision 2 of 20"), "{text}");
     let (succeeds, text) = site.run("backup verify backup --max-lag 1ms");

@@ -227,6 +227,8 @@ async fn a_backup_goes_on_after_a_restart_but_not_with_a_new_cluster() {
     // With the same name and URL, and so with the same id.
     cluster.kill(slot);
     std::fs::remove_dir_all(cluster.data_dir(slot)).unwrap();
+    let init = Command::new(binary("etcdutl")).args(["backup", "init", &location]).status();
+    assert!(init.unwrap().success());
     start_all(&mut cluster).await;
     put(&cluster, "new").await;
     expect_ends(&location, &key, &[5, 2]).await;

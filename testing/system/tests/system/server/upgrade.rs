@@ -51,8 +51,9 @@ fn backups_of_every_format_are_restored_exactly() {
                 |args: &str| succeeds(Command::new(binary("etcdutl")).args(args.split(' ')));
             let archive = kept.join(format!("backup-{release}.tar.gz"));
             assert!(succeeds(Command::new("tar").arg("-xzf").arg(archive)));
-            assert!(etcdutl("backup verify backup"));
-            assert_eq!(etcdutl("backup verify backup --restore"), has_hash);
+            assert!(!etcdutl("backup verify backup"), "it ended long ago");
+            assert!(etcdutl("backup verify backup --max-lag 0"));
+            assert_eq!(etcdutl("backup verify backup --restore --max-lag 0"), has_hash);
             assert!(etcdutl("restore --from backup --data-dir data"));
             let output = |args: &[&str]| {
                 let output = Command::new(binary("etcdutl")).args(args).current_dir(dir).output();

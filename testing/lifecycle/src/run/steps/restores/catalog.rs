@@ -98,7 +98,7 @@ impl Run {
         Ok(rows)
     }
 
-    /// Verifies a chain as a whole, and otherwise one history.
+    /// Verifies the last history of a chain, and otherwise the given one.
     pub(in crate::run) async fn verify_backup(
         &self,
         location: &BackupLocation,
@@ -161,6 +161,10 @@ impl Run {
         if found != wanted {
             let summary = "a restore succeeds with another revision than that of its target";
             return Err(violated(summary, format_args!("{found} instead of {wanted}")));
+        }
+        // A late host also finds the backup of the new cluster.
+        if args.iter().all(|arg| !arg.starts_with("--cluster")) {
+            args.push(format!("--cluster={}", goal.checkpoint.history));
         }
         Ok(args)
     }

@@ -95,7 +95,7 @@ impl Run {
             let output = self.inspect_backup(&location, &[command]).await?;
             let is_right = output.stderr.contains(&lost)
                 && output.stdout.contains(&goal.checkpoint.history)
-                && (command == "list" || !output.is_success);
+                && output.is_success;
             if *KNOWS_HISTORIES && !is_right {
                 let summary = format!("`backup {command}` misreports an unreadable history");
                 self.record(finding(summary, output.stdout + &output.stderr));

@@ -80,6 +80,9 @@ impl Run {
             self.create_data_dir(&args, odd, &voters).await?.expect()?;
         }
         remove_dir(&old_wal);
+        if from == Source::Backup && !matches!(to, Point::Newest | Point::Future) {
+            self.lineage = Lineage::Forked;
+        }
         self.start_restored(&first, &voters);
         let mut expected = goal.checkpoint.contents;
         self.expect_everywhere(&expected, WRONG_STATE).await?;
@@ -184,6 +187,9 @@ impl Run {
                 format!("--cluster={history}"),
             ]);
             self.create_data_dir(&args, slot, &[slot]).await?.expect()?;
+        } else {
+            let init = words(&["backup", "init", &self.settings.backup.url()]);
+            self.etcdutl(Program::Current, &init, &[]).await?.expect()?;
         }
         self.start(slot, State::Removed);
         self.until(PATIENCE, async |run| {
