@@ -77,11 +77,11 @@ def second_attempt(lab: Lab, original: Clients, first_attempt: Callable[[Lab], N
 
 def delete_old_data(lab: Lab, member: str, names: Sequence[str] = MEMBERS) -> None:
     wait_for_backup(lab, member)
-    directories, find, delete = RECOVERY.under("5.")
-    lab.follow([directories], on=names)
-    former = re.findall(r"(?m)^former cluster (\S+):", lab.follow([find], on=[member]))
+    find, delete, directories = RECOVERY.under("5.")
+    former = re.findall(r"(?m)^former cluster .* delete /mnt/backup/etcd/(\S+)$", lab.follow([find], on=[member]))
     assert former, "verify names no former cluster"
     for cluster in former:
         lab.follow([delete], on=[member], FORMER=cluster)
+    lab.follow([directories], on=names)
     nightly = lab.follow(BACKUP.under("Verify"), on=[member])
     assert "former" not in nightly and "warn" not in nightly, nightly

@@ -1,10 +1,10 @@
 //! Keeps an empty cluster from taking the place of the one that is in the backup.
 
-use retcd_state_machine::history::HistoryRecord;
+use retcd_state_machine::history::{Conflict, HistoryRecord};
 
 use crate::head::{Head, Slot};
 use crate::place::invited_histories;
-use crate::{Catalog, Error, Keys, Store};
+use crate::{Catalog, Error, Keys, Manifest, Store};
 
 /// What a new cluster has in common with the one that it would replace. `--join` and restores give
 /// a cluster a new ID, but it keeps its peer URLs.
@@ -21,9 +21,8 @@ pub(crate) async fn check(
     identity: &Identity,
     own: Option<&HistoryRecord>,
 ) -> Result<(), Error> {
-    let invited = invited_histories(store).await?;
-    let histories = Catalog::histories(store).await?.into_iter();
-    for history in histories.rev().filter(|it| !invited.contains(it)) {
+    let (invited, mut has_predecessor) = (invited_histories(store).await?, false);
+    for history in Catalog::histories(store).await? {
         let read = async |keys| match Head::read_if_usable(store, keys, history, Slot::Latest).await
         {
             Err(error) if error.is_refusal() => Ok(None),
@@ -33,20 +32,17 @@ pub(crate) async fn check(
             None => read(None).await?,
             head => head,
         };
-        let is_replaced = match (head.map(|head| head.manifest), own) {
-            (manifest, _) if history.cluster_id != identity.cluster_id => {
-                manifest.is_some_and(|it| {
-                    it.writer.split(',').any(|url| identity.peer_urls.iter().any(|own| own == url))
-                })
-            }
-            (_, None) => true,
-            (manifest, Some(own)) => manifest.is_some_and(|it| own.conflict(&it.history).is_some()),
-        };
-        if is_replaced {
-            return Err(Error::OwnBackup { location: store.location().to_owned(), history });
+        let Manifest { history: record, writer, .. } = head.unwrap_or_default().manifest;
+        let has_id = history.cluster_id == identity.cluster_id;
+        if has_id && own.is_some_and(|own| own.conflict(&record) != Some(Conflict::Origin)) {
+            // This cluster has begun its backup here before.
+            return Ok(());
         }
+        let has_url = writer.split(',').any(|url| identity.peer_urls.iter().any(|own| own == url));
+        has_predecessor |= (has_id || has_url) && !invited.contains(&history);
     }
-    Ok(())
+    let location = store.location().to_owned();
+    if has_predecessor { Err(Error::OwnBackup { location }) } else { Ok(()) }
 }
 
 /// Checks that a member without data may bootstrap a cluster.

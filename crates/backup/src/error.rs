@@ -61,11 +61,11 @@ pub enum Error {
     SeveralHistories(Vec<(HistoryName, String)>),
 
     #[error(
-        "an empty cluster must not replace its own backup, {history} at {location}: restore that \
-         with `etcdutl restore --from {location}`. To start afresh on purpose, run `etcdutl backup \
-         init {location}`"
+        "a new cluster must not take the place of its own backup at {location}. Rebuild the cluster \
+         with `etcdutl restore --from {location}` and this member's flags; or, to start afresh on \
+         purpose, run `etcdutl backup init {location}`"
     )]
-    OwnBackup { location: String, history: HistoryName },
+    OwnBackup { location: String },
 
     #[error(
         "the copies of cluster {history} expire faster than they can be read: raise \

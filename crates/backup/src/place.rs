@@ -4,7 +4,8 @@
 //! where a backup would be of no use. So a cluster remembers that it had a backup, and an empty place is filled only if nothing speaks
 //! against it ([`judge`]).
 
-use std::os::unix::fs::MetadataExt;
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::names::HistoryName;
@@ -207,7 +208,15 @@ pub(crate) async fn content(store: &Store, cluster_id: u64) -> Result<Content, E
 /// # Errors
 /// The store does not answer, or refuses to write.
 pub async fn invite(location: &str) -> Result<(), Error> {
-    invite_to(&Store::open(location, true)?).await
+    let store = Store::open(location, true)?;
+    invite_to(&store).await?;
+    if store.is_directory() {
+        // The members must be able to read it if root has written it.
+        let path = Path::new(store.location()).join(INVITATION);
+        let readable = std::fs::set_permissions(&path, Permissions::from_mode(0o644));
+        readable.map_err(Error::io("share", &path))?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn invite_to(store: &Store) -> Result<(), Error> {

@@ -22,6 +22,8 @@ pub struct BucketFaults {
     pub is_untidy: bool,
     /// Refuses the requests that are signed with this access key.
     pub expired_key: Option<&'static str>,
+    /// Requests whose first line contains this wait until the fault ends.
+    pub stalls: Option<&'static str>,
     /// Names in a page.
     pub page: usize,
 }
@@ -31,6 +33,7 @@ impl Default for BucketFaults {
         BucketFaults {
             refusal: None,
             expired_key: None,
+            stalls: None,
             ignores_start_after: false,
             is_untidy: false,
             page: 1000,
@@ -199,6 +202,9 @@ impl Shared {
             }
             let mut body = vec![0; length];
             reader.read_exact(&mut body).ok()?;
+            while self.lock().faults.stalls.is_some_and(|text| head.contains(text)) {
+                std::thread::sleep(std::time::Duration::from_millis(10));
+            }
             let response = self.answer(&head, headers, body)?;
             let mut bytes = format!(
                 "HTTP/1.1 {} Status\r\ncontent-length: {}\r\n{}\r\n",

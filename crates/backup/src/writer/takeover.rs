@@ -151,8 +151,8 @@ impl<M: Member> Writer<M> {
         if keys.is_none() {
             encryption::check_all_plain(store, self.is_invited).await?;
         }
-        // The store may have been unreachable at the bootstrap.
-        if record.is_bootstrapped() && !self.member.memory().has_copy {
+        // The store may have been unreachable or unmounted at the bootstrap.
+        if record.is_bootstrapped() {
             bootstrap::check(store, keys, &self.settings.identity, Some(&record)).await?;
         }
         Ok(())

@@ -244,5 +244,7 @@ fn print(format: Format, rows: &[Row]) -> Result<(), Failure> {
 fn init(invocation: &Invocation) -> Result<(), Failure> {
     let [location] = invocation.args.as_slice() else { return Err(invocation.wrong_count("1")) };
     let location = String::from_utf8_lossy(location).into_owned();
-    wait_for(retcd_backup::invite(&location))
+    wait_for(retcd_backup::invite(&location))?;
+    log::info("the next new backup may begin here", &[("location", &location)]);
+    Ok(())
 }

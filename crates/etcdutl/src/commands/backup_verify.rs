@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use retcd_backup::plan::{Location, Role, Surveyed};
 use retcd_backup::restore::{Work, prove};
-use retcd_backup::{Error, Store, format_time, writer};
+use retcd_backup::{Error, Store, format_time, is_running, writer};
 use retcd_command_line::units::size;
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation, write_out};
 use retcd_go_format::duration;
@@ -65,6 +65,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         // Now, since reading a large backup takes a while.
         let now_ms = writer::now_ms();
         let roles = location.roles(now_ms, max_lag.as_millis().try_into().unwrap_or(u64::MAX));
+        // The newest backup may be that of a failed attempt, while its successor cannot write.
+        let mut is_written = false;
+        for (surveyed, role) in location.histories.iter().zip(&roles) {
+            if *role == Role::Current && roles.contains(&Role::Former) && !is_written {
+                is_written = is_running(&store, keys.as_ref(), surveyed.plan.name()).await?;
+            }
+        }
         for (surveyed, role) in location.histories.iter_mut().zip(roles) {
             match role {
                 Role::Current => {
@@ -75,7 +82,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
                     report.add(&store, surveyed, None).await?;
                 }
                 Role::Earlier => {}
-                Role::Former => report.lines.push(describe_former(&store, surveyed)),
+                Role::Former => report.lines.push(describe_former(&store, surveyed, is_written)),
             }
         }
         Ok(())
@@ -93,12 +100,16 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
 }
 
-fn describe_former(store: &Store, surveyed: &Surveyed<'_>) -> String {
+fn describe_former(store: &Store, surveyed: &Surveyed<'_>, is_written: bool) -> String {
     let (history, end) = (surveyed.plan.name(), format_time(surveyed.extent.last.time_ms));
+    let advice = if is_written {
+        let location = store.location().trim_end_matches('/');
+        format!("When you no longer need it, delete {location}/{history}")
+    } else {
+        "Keep it for now: no cluster is writing a backup here".to_owned()
+    };
     format!(
-        "former cluster {history}: not checked; it ended at {end}, and never expires. When you no \
-         longer need it, delete {}/{history}\n",
-        store.location().trim_end_matches('/')
+        "former cluster {history}: not checked; it ended at {end}, and never expires. {advice}\n"
     )
 }
 

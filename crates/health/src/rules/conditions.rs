@@ -107,7 +107,7 @@ pub(super) fn backup(facts: &Facts, check: &mut Check) {
         } else {
             continue;
         };
-        let text = "Save a snapshot. Then repair the storage at --backup-url, or the access to it.";
+        let text = "Save a snapshot. Then remove the cause that the member reports, or check the storage at --backup-url.";
         let step = Step::advice(text, [facts.save(facts.best_endpoint(), "backup")]);
         check.report("backup-stale", Warning, message, Remedy::Now(step)).about(member).detail =
             error;

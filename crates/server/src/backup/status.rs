@@ -59,3 +59,23 @@ impl BackupStatus {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use retcd_backup::Position;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_backup_has_a_problem_a_minute_after_its_last_success() {
+        let tail = Arc::new(Tail::new(Position::default(), 1));
+        let backup = BackupStatus { tail, status: Arc::default() };
+        *backup.status.last_success.lock() = Some(Instant::now());
+        *backup.status.last_error.lock() = Some("denied".to_owned());
+        tokio::time::advance(LAG_MAX).await;
+        assert_eq!(backup.problem(), None);
+        tokio::time::advance(LAG_MAX).await;
+        assert!(backup.problem().unwrap().ends_with("not been written or read for 120 s: denied"));
+    }
+}

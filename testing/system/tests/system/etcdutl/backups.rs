@@ -119,6 +119,9 @@ async fn a_first_attempt_does_not_hide_the_newer_state() {
     let verify = || site.run("backup verify backup");
     let (succeeds, text) = verify();
     assert!(succeeds && text.contains(&format!("delete backup/{former}\n")), "{text}");
+    drop(first);
+    let (_, text) = verify();
+    assert!(text.contains("Keep it for now"), "{text}");
     std::fs::remove_dir_all(site.path("backup").join(former)).unwrap();
     let (succeeds, text) = verify();
     assert!(succeeds && !text.contains("former") && !text.contains("warn"), "{text}");

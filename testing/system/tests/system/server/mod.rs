@@ -5,6 +5,7 @@ mod arbiters;
 mod audit_replay;
 mod auth;
 mod auth_file;
+mod backups;
 mod bad_input;
 mod cluster;
 mod consistent_lists;

@@ -36,6 +36,30 @@ fn data_of_every_format_opens_whole() {
     }
 }
 
+/// Its writer has read revisions 3 to 13 from the WAL, and the last one is a deletion.
+#[test]
+fn a_backup_that_was_refilled_and_has_stopped_is_restored() {
+    let (kept, dir) =
+        (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"), tempfile::tempdir().unwrap());
+    let archive = kept.join("backup-refilled.tar.gz");
+    assert!(
+        Command::new("tar").arg("-xzf").arg(archive).current_dir(&dir).status().unwrap().success()
+    );
+    let etcdutl = |args: &str| {
+        let output =
+            Command::new(binary("etcdutl")).args(args.split(' ')).current_dir(&dir).output();
+        let Output { status, stdout, stderr } = output.unwrap();
+        (status.success(), String::from_utf8([stdout, stderr].concat()).unwrap())
+    };
+    assert!(etcdutl("backup verify backup --restore --max-lag 0").0);
+    let (succeeds, text) = etcdutl("kv export large/ --from backup --to-revision 5");
+    assert!(succeeds && text.contains(r#"{"count":3}"#));
+    for command in ["kv export small/", "restore --data-dir data"] {
+        let (succeeds, text) = etcdutl(&format!("{command} --from backup --before-delete small/0"));
+        assert!(!succeeds && text.contains("use --to-revision 12"), "{text}");
+    }
+}
+
 /// In all backups a third learner was refused, and concurrent puts met a limit of one key, except
 /// in 0.2.0, which has no limits. A replay that accepts the learner enforces no limit.
 #[test]
