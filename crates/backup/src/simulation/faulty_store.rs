@@ -27,6 +27,10 @@ type BoxStream<T> = std::pin::Pin<Box<dyn Stream<Item = T> + Send>>;
 pub(super) struct Faults {
     /// Parts of names that it refuses to write.
     pub(super) refuses: Vec<&'static str>,
+    /// A part of the names that it refuses to remove.
+    pub(super) protects: Option<String>,
+    /// A part of the names that it fails to read, and its answer.
+    pub(super) fails_reads: Option<(String, &'static str)>,
     pub(super) keeps_nothing: bool,
     pub(super) deletes_nothing: bool,
     pub(super) is_away: bool,
@@ -257,6 +261,11 @@ impl ObjectStore for FaultyStore {
             let source = "403 InvalidObjectState".into();
             return Err(object_store::Error::Generic { store: "test", source });
         }
+        if let Some((part, answer)) = &self.0.lock().faults.fails_reads
+            && location.as_ref().contains(part)
+        {
+            return Err(object_store::Error::Generic { store: "test", source: (*answer).into() });
+        }
         self.0.lock().reads_ms.insert(location.to_string(), now_ms());
         objects.get_opts(location, options).await
     }
@@ -275,10 +284,11 @@ impl ObjectStore for FaultyStore {
         Box::pin(locations.then(move |location| {
             let store = store.clone();
             async move {
-                if is_refused {
+                let (location, protects) = (location?, store.0.lock().faults.protects.clone());
+                if is_refused || protects.is_some_and(|part| location.as_ref().contains(&part)) {
                     return Err(refusal());
                 }
-                let (location, objects) = (location?, store.objects("DELETE").await?);
+                let objects = store.objects("DELETE").await?;
                 objects.delete(&location).await?;
                 store.0.lock().note(location.as_ref(), None, false);
                 Ok(location)

@@ -6,6 +6,7 @@
 
 mod clones;
 mod faulty_store;
+mod rare_faults;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
