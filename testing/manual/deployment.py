@@ -36,8 +36,8 @@ def revision(lab: Lab, member: str = "m1") -> int:
 def wait_for_backup(lab: Lab, member: str = "m1") -> None:
     newest = revision(lab, member)
     [block] = BACKUP.under("Verify")
-    command = block.commands.splitlines()[0].replace("-w table", "-w json")
-    wait_until("the backup has all writes", lambda: any(it["to"]["revision"] >= newest for it in json.loads(lab[member].type(f"{command} 2>/dev/null"))))
+    command = block.commands.splitlines()[0].replace("-w table", "-w json 2>/dev/null || echo []")
+    wait_until("the backup has all writes", lambda: any(it["to"]["revision"] >= newest for it in json.loads(lab[member].type(command))))
 
 
 def save_outdated_snapshot(lab: Lab) -> None:
@@ -78,7 +78,7 @@ def second_attempt(lab: Lab, original: Clients, first_attempt: Callable[[Lab], N
 def delete_old_data(lab: Lab, member: str, names: Sequence[str] = MEMBERS) -> None:
     wait_for_backup(lab, member)
     find, delete, directories = RECOVERY.under("5.")
-    former = re.findall(r"(?m)^former cluster .* delete /mnt/backup/etcd/(\S+)$", lab.follow([find], on=[member]))
+    former = re.findall(r"(?m)^former cluster .* delete /mnt/backup/etcd/(\S+)/$", lab.follow([find], on=[member]))
     assert former, "verify names no former cluster"
     for cluster in former:
         lab.follow([delete], on=[member], FORMER=cluster)

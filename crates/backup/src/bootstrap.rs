@@ -3,8 +3,9 @@
 use retcd_state_machine::history::{Conflict, HistoryRecord};
 
 use crate::head::{Head, Slot};
-use crate::place::invited_histories;
-use crate::{Catalog, Error, Keys, Manifest, Store};
+use crate::place::is_invited_beside;
+use crate::plan::Surveyed;
+use crate::{Catalog, Error, HistoryName, Keys, Manifest, Store};
 
 /// What a new cluster has in common with the one that it would replace. `--join` and restores give
 /// a cluster a new ID, but it keeps its peer URLs.
@@ -21,28 +22,34 @@ pub(crate) async fn check(
     identity: &Identity,
     own: Option<&HistoryRecord>,
 ) -> Result<(), Error> {
-    let (invited, mut has_predecessor) = (invited_histories(store).await?, false);
+    let mut has_predecessor = false;
     for history in Catalog::histories(store).await? {
-        let read = async |keys| match Head::read_if_usable(store, keys, history, Slot::Latest).await
-        {
-            Err(error) if error.is_refusal() => Ok(None),
-            head => head,
+        let Manifest { history: record, writer, .. } = match manifest(store, keys, history).await {
+            Err(error) if error.is_refusal() => Manifest::default(),
+            manifest => manifest?.unwrap_or_default(),
         };
-        let head = match read(keys).await? {
-            None => read(None).await?,
-            head => head,
-        };
-        let Manifest { history: record, writer, .. } = head.unwrap_or_default().manifest;
         let has_id = history.cluster_id == identity.cluster_id;
         if has_id && own.is_some_and(|own| own.conflict(&record) != Some(Conflict::Origin)) {
             // This cluster has begun its backup here before.
             return Ok(());
         }
         let has_url = writer.split(',').any(|url| identity.peer_urls.iter().any(|own| own == url));
-        has_predecessor |= (has_id || has_url) && !invited.contains(&history);
+        has_predecessor |= (has_id || has_url) && !is_invited_beside(store, history).await?;
     }
     let location = store.location().to_owned();
     if has_predecessor { Err(Error::OwnBackup { location }) } else { Ok(()) }
+}
+
+/// The head is quicker to read, but may be damaged or unencrypted.
+async fn manifest(
+    store: &Store,
+    keys: Option<&Keys>,
+    history: HistoryName,
+) -> Result<Option<Manifest>, Error> {
+    Ok(match Head::read_if_usable(store, keys, history, Slot::Latest).await? {
+        Some(head) => Some(head.manifest),
+        None => Surveyed::read(store, keys, history, false).await?.plan.manifest().cloned(),
+    })
 }
 
 /// Checks that a member without data may bootstrap a cluster.

@@ -27,7 +27,7 @@
 //! | layer | modules |
 //! |---|---|
 //! | programs' parts | `writer`, `restore` |
-//! | decisions | `upkeep`, `plan`, `bootstrap`, `encryption`, `place` |
+//! | decisions | `upkeep`, `bootstrap`, `plan`, `encryption`, `place` |
 //! | objects | `copy`, `head`, `log`, `catalog`, `section` |
 //! | access | `store`, `pace`, `keys`, `retry` |
 //! | vocabulary | `error`, `cause`, `names`, `times` |

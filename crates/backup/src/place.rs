@@ -220,18 +220,24 @@ pub async fn invite(location: &str) -> Result<(), Error> {
 }
 
 pub(crate) async fn invite_to(store: &Store) -> Result<(), Error> {
-    let names = Catalog::histories(store).await?.into_iter().map(|history| history.to_string());
-    let names = names.collect::<Vec<_>>().join(" ");
-    store.put(INVITATION, format!("A backup of etcd may begin here, beside: {names}\n")).await
+    let mut content = "A backup of etcd may begin here, beside:\n".to_owned();
+    for history in Catalog::histories(store).await? {
+        content += &invited_state(store, history).await?;
+    }
+    store.put(INVITATION, content).await
 }
 
-/// The histories beside which the operator wants a new cluster. An invitation that cannot be
-/// removed does not cover later ones.
-pub(crate) async fn invited_histories(store: &Store) -> Result<Vec<HistoryName>, Error> {
-    let content = store.get(INVITATION).await?.unwrap_or_default();
-    let content = String::from_utf8_lossy(&content);
-    let names = content.split_once(':').unwrap_or_default().1.split_whitespace();
-    Ok(names.filter_map(|name| name.parse().ok()).collect())
+/// Whether the operator wants a new cluster beside this history. An invitation that is left over
+/// covers nothing that was written after it.
+pub(crate) async fn is_invited_beside(store: &Store, history: HistoryName) -> Result<bool, Error> {
+    let Some(content) = store.get(INVITATION).await? else { return Ok(false) };
+    Ok(String::from_utf8_lossy(&content).contains(&invited_state(store, history).await?))
+}
+
+async fn invited_state(store: &Store, history: HistoryName) -> Result<String, Error> {
+    let heads = store.list(&format!("{history}/head")).await?;
+    let changed_ms = heads.iter().map(|object| object.changed_ms).max().unwrap_or(0);
+    Ok(format!("- {history} as of {changed_ms}\n"))
 }
 
 /// An invitation is for one backup.

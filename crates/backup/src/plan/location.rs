@@ -26,7 +26,7 @@ pub struct Location<'a> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It was written last, or recently and beside that one.
+    /// It was written last, or beside that one.
     Current,
     /// An earlier directory of the current cluster's log. It expires.
     Earlier,
@@ -102,14 +102,17 @@ impl<'a> Location<'a> {
         Ok(true)
     }
 
-    /// The role of each history. One is recent if it ends within `lag_max_ms` of `now_ms`.
-    pub fn roles(&self, now_ms: i64, lag_max_ms: u64) -> Vec<Role> {
-        let lag_ms = |it: &&Surveyed<'_>| now_ms.abs_diff(it.extent.last.time_ms);
-        let newest = self.histories.iter().rev().min_by_key(lag_ms).expect("there is a history");
+    /// The role of each history. One is recent if it ends at or after `recent_ms`.
+    pub fn roles(&self, recent_ms: i64) -> Vec<Role> {
+        let end_ms = |it: &&Surveyed<'_>| it.extent.last.time_ms;
+        let newest = self.histories.iter().max_by_key(end_ms).expect("there is a history");
+        let is_older = |it: &Surveyed<'_>| it.extent.first.time_ms <= newest.extent.first.time_ms;
         let role = |it: &Surveyed<'_>| match it {
-            _ if it.plan.name() == newest.plan.name() => Role::Current,
+            // Without a time, the history could not even be listed.
+            _ if it.plan.name() == newest.plan.name() || end_ms(&it) == 0 => Role::Current,
             _ if newest.continues_log_of(it) => Role::Earlier,
-            _ if newest.overlaps(it) && lag_ms(&it) <= lag_max_ms => Role::Current,
+            // The newest one may be a staging copy, whose original must not stop unnoticed.
+            _ if newest.overlaps(it) && (is_older(it) || end_ms(&it) >= recent_ms) => Role::Current,
             _ => Role::Former,
         };
         self.histories.iter().map(role).collect()

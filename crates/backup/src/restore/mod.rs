@@ -148,9 +148,10 @@ pub async fn time_of(
 /// The revision up to which the earlier histories have the past of the history `at`.
 fn known_before(location: &Location<'_>, at: usize) -> i64 {
     let Some(earlier) = location.histories[..at].last() else { return i64::MAX };
-    let Surveyed { plan, extent, .. } = &location.histories[at];
-    let start = plan.record().and_then(HistoryRecord::start_revision);
-    start.unwrap_or(extent.first.revision).max(earlier.extent.last.revision)
+    let (record, end) = (location.histories[at].plan.record(), earlier.extent.last.revision);
+    // A recovery from surviving members may have writes that the earlier backup lacks.
+    let record = record.filter(|it| it.fork().is_some_and(|fork| fork.revision <= end));
+    record.and_then(HistoryRecord::start_revision).unwrap_or(end).max(end)
 }
 
 fn begins_later(Surveyed { extent, .. }: &Surveyed<'_>, moment: &Moment) -> bool {

@@ -132,7 +132,7 @@ pub(super) async fn restore(
     let restored = restore::restore(location, moment, accepts_loss, work).await;
     backup::warn_of_faults(location);
     let mut restored = restored?;
-    let end_ms = location.histories.last().map_or(0, |it| it.extent.last.time_ms);
+    let end_ms = end_ms(location);
     if matches!(moment, Moment::BeforeDelete(_)) && end_ms < current_from_ms {
         let shortfall =
             Shortfall::LaterDeletion { time_ms: end_ms, revision: restored.point.revision };
@@ -147,6 +147,12 @@ pub(super) async fn restore(
         log::warn(&format!("as accepted, data may be lost: {shortfall}"), &[]);
     }
     Ok(restored)
+}
+
+/// The time of the last state that can be restored.
+pub(super) fn end_ms(location: &Location<'_>) -> i64 {
+    let span = location.histories.last().and_then(|it| it.extent.spans.last());
+    span.map_or(0, |span| span.last.time_ms)
 }
 
 fn log_target_of_others(same_state: Option<&Moment>, revision: &str, history: &str) {

@@ -64,7 +64,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         backup::warn_unless_chain(&mut location).await?;
         // Now, since reading a large backup takes a while.
         let now_ms = writer::now_ms();
-        let roles = location.roles(now_ms, max_lag.as_millis().try_into().unwrap_or(u64::MAX));
+        let roles = location.roles(now_ms - max_lag.as_millis().try_into().unwrap_or(i64::MAX));
+        let hint = if roles.len() > 1 {
+            " (--cluster selects one; delete those of former clusters)"
+        } else {
+            ""
+        };
         // The newest backup may be that of a failed attempt, while its successor cannot write.
         let mut is_written = false;
         for (surveyed, role) in location.histories.iter().zip(&roles) {
@@ -75,7 +80,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         for (surveyed, role) in location.histories.iter_mut().zip(roles) {
             match role {
                 Role::Current => {
-                    report.failures.extend(staleness(surveyed, now_ms, max_lag));
+                    report
+                        .failures
+                        .extend(staleness(surveyed, now_ms, max_lag).map(|it| it + hint));
                     report.add(&store, surveyed, work).await?;
                 }
                 Role::Earlier if surveyed.unreadable.is_none() && surveyed.plan.has_had_copy() => {
@@ -104,7 +111,7 @@ fn describe_former(store: &Store, surveyed: &Surveyed<'_>, is_written: bool) -> 
     let (history, end) = (surveyed.plan.name(), format_time(surveyed.extent.last.time_ms));
     let advice = if is_written {
         let location = store.location().trim_end_matches('/');
-        format!("When you no longer need it, delete {location}/{history}")
+        format!("When you no longer need it, delete {location}/{history}/")
     } else {
         "Keep it for now: no cluster is writing a backup here".to_owned()
     };

@@ -9,7 +9,7 @@ use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use retcd_api::prefix_end;
 use retcd_backup::plan::Location;
 use retcd_backup::restore::{Deleted, Moment, Work};
-use retcd_backup::writer::{LAG_MAX, epoch_ms};
+use retcd_backup::writer::{LAG_MAX, epoch_ms, now_ms};
 use retcd_backup::{Store, format_time};
 use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, write_out};
@@ -27,8 +27,8 @@ use crate::unfinished::Scratch;
 use crate::{keys, log, progress};
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// A deletion right before the command takes this long to reach a healthy backup.
-const UPLOAD_TIME: Duration = Duration::from_secs(2);
+/// How often `--before-delete` checks whether the backup has reached the present.
+const POLL: Duration = Duration::from_secs(2);
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",
@@ -44,7 +44,7 @@ const EXPORT: Command = Command {
            A backup is restored into $TMPDIR for this, which needs space for the whole database.\n\n\
            --before-delete selects the last deletion of a key without a lease under the prefix. \
            If a key follows it, it selects the last deletion of that key. \
-           It needs a backup that is still being written.",
+           It waits until the backup has reached the present, and refuses one that has stopped.",
     flags: &[
         Flag::text("from", "", "snapshot file, or location of a backup").required(),
         KEY_FILE,
@@ -122,16 +122,23 @@ fn export_backup(invocation: &Invocation, prefix: &[u8], moment: &Moment) -> Res
     let disk_keys = if keys.is_some() { Keys::random() } else { keys::read(invocation)? };
     let scratch = Scratch::make()?;
     let work = Work { database: &scratch.database(), keys: &disk_keys };
-    let current_from_ms = epoch_ms(SystemTime::now() - LAG_MAX);
-    if matches!(moment, Moment::BeforeDelete(_)) {
-        std::thread::sleep(UPLOAD_TIME);
-    }
+    let start_ms = now_ms();
     let restored = wait_for(async {
         let store = Store::open(invocation.flags.text("from"), false)?;
         let _ticker = progress::of_backup_reads("read the backup", &store);
-        let mut location = Location::read(&store, keys.as_ref()).await?;
-        only.map_or(Ok(()), |history| location.select(history))?;
-        backup_restore::restore(invocation, &mut location, moment, current_from_ms, work).await
+        loop {
+            let mut location = Location::read(&store, keys.as_ref()).await?;
+            only.map_or(Ok(()), |history| location.select(history))?;
+            // The accident may be the last write before this command.
+            let may_catch_up = epoch_ms(SystemTime::now() - LAG_MAX)..start_ms;
+            if !matches!(moment, Moment::BeforeDelete(_))
+                || !may_catch_up.contains(&backup_restore::end_ms(&location))
+            {
+                break backup_restore::restore(invocation, &mut location, moment, start_ms, work)
+                    .await;
+            }
+            tokio::time::sleep(POLL).await;
+        }
     })?;
     let (revision, cluster) = (restored.point.revision, Some(restored.history.cluster_id));
     let time = format_time(restored.point.time_ms);

@@ -30,8 +30,8 @@ use crate::node::Node;
 
 /// The pauses before the attempts to read the WAL. A write or a purge may disturb one, and a leader
 /// may apply an entry before it has written it.
-const WAL_PAUSES: [Duration; 3] =
-    [Duration::ZERO, Duration::from_millis(200), Duration::from_secs(2)];
+const WAL_PAUSES: [Duration; 4] =
+    [Duration::ZERO, Duration::from_millis(200), Duration::from_secs(2), Duration::from_secs(10)];
 
 pub(super) struct BackupSource {
     pub(super) config: Arc<Config>,

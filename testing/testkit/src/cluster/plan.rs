@@ -19,7 +19,7 @@ pub struct MemberPlan {
     /// Flags beyond those that every member of a cluster needs.
     pub args: Vec<String>,
     /// Variables beyond those of the test.
-    pub(super) environment: Vec<(String, String)>,
+    pub environment: Vec<(String, String)>,
     /// Its peer URL is https.
     pub(super) has_peer_tls: bool,
 }

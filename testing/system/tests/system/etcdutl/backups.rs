@@ -118,7 +118,7 @@ async fn a_first_attempt_does_not_hide_the_newer_state() {
 
     let verify = || site.run("backup verify backup");
     let (succeeds, text) = verify();
-    assert!(succeeds && text.contains(&format!("delete backup/{former}\n")), "{text}");
+    assert!(succeeds && text.contains(&format!("delete backup/{former}/\n")), "{text}");
     drop(first);
     let (_, text) = verify();
     assert!(text.contains("Keep it for now"), "{text}");
@@ -309,4 +309,43 @@ async fn a_revision_that_a_forced_start_has_skipped_is_not_restored() {
     site.wait_for_revision(written.header.unwrap().revision).await;
     let (succeeds, text) = site.run("restore --from backup --to-revision 1000 --data-dir new");
     assert!(!succeeds && text.contains("has no revision 1000"), "{text}");
+}
+
+#[tokio::test]
+async fn a_deletion_that_only_a_survivor_had_is_not_replaced_by_an_older_one() {
+    let site = Site::new();
+    let url = format!("--backup-url={}", site.path("backup").display());
+    let mut cluster = Cluster::start(Plan::new(1).with_args(&[&url])).await;
+    let tool = Tool::new(&binary("etcdctl"), &cluster.endpoint(0));
+    let put_and_delete =
+        |value| [&["put", "k", value][..], &["del", "k"]].map(|it| tool.expect(it));
+    put_and_delete("old");
+    site.wait_for_revision(3).await;
+    // The backup stalls, and loses the writes after this one.
+    let copy = |from, to| {
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .args([from, to].map(|it| site.path(it)))
+                .status()
+                .unwrap()
+                .success()
+        )
+    };
+    cluster.pause(0);
+    copy("backup", "stalled");
+    cluster.resume(0);
+    put_and_delete("new");
+    cluster.stop(0).await;
+    std::fs::remove_dir_all(site.path("backup")).unwrap();
+    copy("stalled", "backup");
+    let member = Member::start_on(&server_binary(), &[&url], |dir| {
+        let (from, to) = (cluster.data_dir(0), dir.join("data"));
+        assert!(site.run(&format!("recover {} --data-dir {}", from.display(), to.display())).0);
+    });
+    let rows = || site.run("backup list backup -w json").1.matches("\"cluster\":").count();
+    until(CLUSTER_TIMEOUT, async || ensure(rows() == 2, "a second backup")).await;
+    let (succeeds, text) = site.run("restore --from backup --before-delete k --data-dir new");
+    assert!(!succeeds || text.contains(r#""revision": "4""#), "{text}");
+    drop(member);
 }

@@ -6,7 +6,9 @@ use retcd_client::Put;
 use retcd_testkit::fixture::{Numbers, client_of, etcdctl};
 use retcd_testkit::http::metric;
 use retcd_testkit::wait::{ensure, until};
-use retcd_testkit::{BucketFaults, BucketServer, CLUSTER_TIMEOUT, Cluster, Plan, binary};
+use retcd_testkit::{
+    BucketFaults, BucketServer, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, binary,
+};
 use tempfile::TempDir;
 
 use crate::fixture::put;
@@ -69,21 +71,32 @@ impl Site {
 
 #[tokio::test]
 async fn a_member_bootstraps_beside_its_own_backup_only_on_purpose() {
-    for plan in [Plan::new(1), Plan::new(1).with_join()] {
-        let mut site = Site::start(plan).await;
-        for _ in 0..2 {
-            site.lose_disk();
-            site.cluster.start_again(0);
-            let process = site.cluster.process(0);
-            assert!(!process.wait(CLUSTER_TIMEOUT).success());
-            assert!(process.last_lines(5).contains(&format!("etcdutl restore --from {URL}")));
-            site.cluster.kill(0);
-            assert!(site.etcdutl(&format!("backup init {URL}")).0);
-            site.cluster.start_again(0);
-            site.cluster.serving(0).await;
-            let is_used = || !site.bucket.names().concat().contains("backup-begins-here");
-            until(CLUSTER_TIMEOUT, async || ensure(is_used(), "the invitation is used")).await;
-        }
+    let mut site = Site::start(Plan::new(1)).await;
+    // The cluster has the same ID at first, and then only the same peer URL.
+    for token in [None, Some("--initial-cluster-token=other")] {
+        // An invitation does not cover what is written after it.
+        assert!(site.etcdutl(&format!("backup init {URL}")).0);
+        let heads = || {
+            site.bucket
+                .requests()
+                .iter()
+                .filter(|it| it.starts_with("PUT") && it.contains("/head/"))
+                .count()
+        };
+        let before = heads();
+        until(CLUSTER_TIMEOUT, async || ensure(heads() > before + 1, "new heads")).await;
+        site.lose_disk();
+        let mut plan =
+            MemberPlan::new().with_args(&["--backup-url", URL]).with_args(token.as_slice());
+        plan.environment = site.bucket.environment().map(|(name, it)| (name.to_owned(), it)).into();
+        site.cluster.start_again_with(0, plan);
+        let process = site.cluster.process(0);
+        assert!(!process.wait(CLUSTER_TIMEOUT).success());
+        assert!(process.last_lines(5).contains(&format!("etcdutl restore --from {URL}")));
+        site.cluster.kill(0);
+        assert!(site.etcdutl(&format!("backup init {URL}")).0);
+        site.cluster.start_again(0);
+        site.cluster.process(0).expect("the backup has a new copy", CLUSTER_TIMEOUT);
     }
 }
 
@@ -105,7 +118,7 @@ async fn an_empty_cluster_reports_its_backup_when_the_store_returns() {
 
 #[tokio::test]
 async fn an_empty_cluster_reports_its_backup_when_that_is_mounted_late() {
-    let mut site = Site::start(Plan::new(1).with_join()).await;
+    let mut site = Site::start(Plan::new(1)).await;
     site.lose_disk();
     let objects = site.bucket.names().into_iter().map(|it| (site.bucket.get(&it).unwrap(), it));
     let objects: Vec<_> = objects.collect();
