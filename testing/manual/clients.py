@@ -58,7 +58,7 @@ class Clients:
         """The cluster was replaced by one without the lock. The clients have noticed, and have not gone on in silence."""
         for name in "holder", "watch":
             wait_until(f"the {name} has exited", partial(self._host.succeeds, f"! kill -0 {self._pids[name]}"))
-        assert "compacted" in self._output("watch"), self._output("watch")[-1000:]
+        assert "watch was canceled" in self._output("watch"), self._output("watch")[-1000:]
         versions = self._watched_versions()
         assert versions == list(range(1, len(versions) + 1)), f"the watch has missed or repeated events: {versions}"
         assert "holds" not in self._output("waiter"), "the lock has passed on in a cluster that lacks its queue"

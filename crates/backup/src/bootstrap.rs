@@ -24,16 +24,20 @@ pub(crate) async fn check(
 ) -> Result<(), Error> {
     let mut has_predecessor = false;
     for history in Catalog::histories(store).await? {
-        let Manifest { history: record, writer, .. } = match manifest(store, keys, history).await {
-            Err(error) if error.is_refusal() => Manifest::default(),
-            manifest => manifest?.unwrap_or_default(),
-        };
+        let Manifest { history: record, writer, peer_urls, .. } =
+            match manifest(store, keys, history).await {
+                Err(error) if error.is_refusal() => Manifest::default(),
+                manifest => manifest?.unwrap_or_default(),
+            };
         let has_id = history.cluster_id == identity.cluster_id;
         if has_id && own.is_some_and(|own| own.conflict(&record) != Some(Conflict::Origin)) {
             // This cluster has begun its backup here before.
             return Ok(());
         }
-        let has_url = writer.split(',').any(|url| identity.peer_urls.iter().any(|own| own == url));
+        let has_url = identity
+            .peer_urls
+            .iter()
+            .any(|own| peer_urls.contains(own) || writer.split(',').any(|url| url == own));
         has_predecessor |= (has_id || has_url) && !is_invited_beside(store, history).await?;
     }
     let location = store.location().to_owned();

@@ -21,6 +21,8 @@ pub struct Manifest {
     pub history: HistoryRecord,
     /// The writer's peer URLs, by which an operator can tell a clone from its original.
     pub writer: String,
+    /// Those of all members. Releases up to 0.2.4 do not record them.
+    pub peer_urls: Vec<String>,
     /// The members that have never run.
     pub unstarted: Vec<u64>,
 }

@@ -24,7 +24,7 @@ pub(crate) fn objects(input: &[u8]) -> bool {
     run_paused(Box::pin(async {
         let store = fuzzing::store(objects).await;
         let Ok(mut location) = Location::read(&store, None).await else { return false };
-        let _ = (location.is_chain().await, location.concurrent(), location.roles(0));
+        let _ = (location.is_chain().await, location.concurrent(), location.roles());
         let mut is_accepted = false;
         for history in &mut location.histories {
             is_accepted |= history.verify().await.is_ok() && history.plan.faults().is_empty();

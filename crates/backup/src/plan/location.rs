@@ -102,17 +102,16 @@ impl<'a> Location<'a> {
         Ok(true)
     }
 
-    /// The role of each history. One is recent if it ends at or after `recent_ms`.
-    pub fn roles(&self, recent_ms: i64) -> Vec<Role> {
+    /// The role of each history.
+    pub fn roles(&self) -> Vec<Role> {
         let end_ms = |it: &&Surveyed<'_>| it.extent.last.time_ms;
         let newest = self.histories.iter().max_by_key(end_ms).expect("there is a history");
-        let is_older = |it: &Surveyed<'_>| it.extent.first.time_ms <= newest.extent.first.time_ms;
         let role = |it: &Surveyed<'_>| match it {
             // Without a time, the history could not even be listed.
             _ if it.plan.name() == newest.plan.name() || end_ms(&it) == 0 => Role::Current,
             _ if newest.continues_log_of(it) => Role::Earlier,
-            // The newest one may be a staging copy, whose original must not stop unnoticed.
-            _ if newest.overlaps(it) && (is_older(it) || end_ms(&it) >= recent_ms) => Role::Current,
+            // Either one may be a staging copy, whose original must not stop unnoticed.
+            _ if newest.overlaps(it) => Role::Current,
             _ => Role::Former,
         };
         self.histories.iter().map(role).collect()

@@ -54,6 +54,10 @@ fn a_cluster_and_its_clone_settle_in_directories_of_their_own() {
             let store = clone.store();
             let mut location = Location::read(&store, None).await.unwrap();
             assert!(!location.is_chain().await.unwrap(), "seed {seed}");
+            clone.kill(1).await;
+            tokio::time::sleep(MINUTE).await;
+            let roles = Location::read(&store, None).await.unwrap().roles();
+            assert!(roles.iter().filter(|it| **it == Role::Current).count() > 1, "seed {seed}");
         });
     }
 }
@@ -108,7 +112,7 @@ fn a_rollback_after_the_last_head_is_no_continuation() {
             let mut location = Location::read(&store, None).await.unwrap();
             assert_eq!(location.is_chain().await.unwrap(), !is_rolled_back);
             let role = if is_rolled_back { Role::Former } else { Role::Earlier };
-            assert_eq!(location.roles(now_ms()), [role, Role::Current]);
+            assert_eq!(location.roles(), [role, Role::Current]);
             next.run(MINUTE * 5, MINUTE).await;
             let histories = Catalog::histories(&store).await.unwrap();
             assert_eq!(
@@ -116,26 +120,6 @@ fn a_rollback_after_the_last_head_is_no_continuation() {
                 1 + usize::from(is_rolled_back),
                 "only its own past expires"
             );
-        });
-    }
-}
-
-#[test]
-fn an_original_that_stops_beside_its_clone_is_no_former_cluster() {
-    for (stopped, roles) in [(0, [Role::Current; 2]), (1, [Role::Current, Role::Former])] {
-        simulate(async {
-            let mut original = Cluster::new();
-            original.restart().await;
-            original.run(MINUTE, Duration::from_secs(5)).await;
-            let mut clusters = [original, Cluster::new()];
-            clusters[1].store = clusters[0].store.clone();
-            clusters[1].shared.lock().name = " of the copy";
-            clusters[1].restart().await;
-            tokio::time::sleep(MINUTE * 2).await;
-            clusters[stopped].kill(1).await;
-            tokio::time::sleep(MINUTE * 2).await;
-            let store = clusters[0].store();
-            assert_eq!(Location::read(&store, None).await.unwrap().roles(now_ms() - 60_000), roles);
         });
     }
 }

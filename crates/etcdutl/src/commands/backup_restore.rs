@@ -1,5 +1,6 @@
 //! `restore`: makes the data directory of a member of a new cluster from a continuous backup, as of any moment.
 
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use retcd_backup::plan::{Bracket, Location};
@@ -66,7 +67,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let has_others = cluster_at(invocation, 0, None)?.members.len() > 1;
     let disk_keys = keys::read(invocation)?;
     let (to, member) = begin(invocation)?;
-    let current_from_ms = epoch_ms(SystemTime::now() - OUTAGE_MAX);
+    let now = SystemTime::now();
+    let current_ms = epoch_ms(now - OUTAGE_MAX)..epoch_ms(now + OUTAGE_MAX);
     let database = member.staging().backend_path();
     let (restored, revisions, same_state) = wait_for(async {
         let store = Store::open(flags.text("from"), false)?;
@@ -75,7 +77,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let revisions = UsedRevisions::at(&location);
         only.map_or(Ok(()), |history| location.select(history))?;
         let work = Work { database: &database, keys: &disk_keys };
-        let restored = restore(invocation, &mut location, &moment, current_from_ms, work).await?;
+        let restored = restore(invocation, &mut location, &moment, current_ms, work).await?;
         let same_state = match moment {
             _ if !has_others => None,
             _ if restored.is_first_of_revision => Some(Moment::Revision(restored.point.revision)),
@@ -115,13 +117,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Restores a database, and logs all that casts doubt on it. A backup that ends before
-/// `current_from_ms` has stopped, so its last deletion may not be the cluster's.
+/// Restores a database, and logs all that casts doubt on it. A backup that ends outside
+/// `current_ms` has stopped, so its last deletion may not be the cluster's.
 pub(super) async fn restore(
     invocation: &Invocation,
     location: &mut Location<'_>,
     moment: &Moment,
-    current_from_ms: i64,
+    current_ms: Range<i64>,
     work: Work<'_>,
 ) -> Result<Restored, Error> {
     backup::warn_of_histories(location);
@@ -133,7 +135,7 @@ pub(super) async fn restore(
     backup::warn_of_faults(location);
     let mut restored = restored?;
     let end_ms = end_ms(location);
-    if matches!(moment, Moment::BeforeDelete(_)) && end_ms < current_from_ms {
+    if matches!(moment, Moment::BeforeDelete(_)) && !current_ms.contains(&end_ms) {
         let shortfall =
             Shortfall::LaterDeletion { time_ms: end_ms, revision: restored.point.revision };
         if !accepts_loss {

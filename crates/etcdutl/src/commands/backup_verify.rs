@@ -64,7 +64,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         backup::warn_unless_chain(&mut location).await?;
         // Now, since reading a large backup takes a while.
         let now_ms = writer::now_ms();
-        let roles = location.roles(now_ms - max_lag.as_millis().try_into().unwrap_or(i64::MAX));
+        let roles = location.roles();
         let hint = if roles.len() > 1 {
             " (--cluster selects one; delete those of former clusters)"
         } else {
@@ -75,6 +75,17 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         for (surveyed, role) in location.histories.iter().zip(&roles) {
             if *role == Role::Current && roles.contains(&Role::Former) && !is_written {
                 is_written = is_running(&store, keys.as_ref(), surveyed.plan.name()).await?;
+            }
+        }
+        for (pair, _) in
+            location.histories.windows(2).zip(&roles).filter(|it| *it.1 == Role::Earlier)
+        {
+            let (from, to) = (pair[0].extent.last.revision, pair[1].extent.first.revision);
+            if from < to {
+                eprintln!(
+                    "cluster {}: the log between revisions {from} and {to} is missing",
+                    pair[1].plan.name()
+                );
             }
         }
         for (surveyed, role) in location.histories.iter_mut().zip(roles) {

@@ -9,7 +9,7 @@ use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use retcd_api::prefix_end;
 use retcd_backup::plan::Location;
 use retcd_backup::restore::{Deleted, Moment, Work};
-use retcd_backup::writer::{LAG_MAX, epoch_ms, now_ms};
+use retcd_backup::writer::{LAG_MAX, epoch_ms};
 use retcd_backup::{Store, format_time};
 use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, write_out};
@@ -122,19 +122,23 @@ fn export_backup(invocation: &Invocation, prefix: &[u8], moment: &Moment) -> Res
     let disk_keys = if keys.is_some() { Keys::random() } else { keys::read(invocation)? };
     let scratch = Scratch::make()?;
     let work = Work { database: &scratch.database(), keys: &disk_keys };
-    let start_ms = now_ms();
+    let (start, mut first_end_ms) = (SystemTime::now(), None);
     let restored = wait_for(async {
         let store = Store::open(invocation.flags.text("from"), false)?;
         let _ticker = progress::of_backup_reads("read the backup", &store);
         loop {
             let mut location = Location::read(&store, keys.as_ref()).await?;
             only.map_or(Ok(()), |history| location.select(history))?;
-            // The accident may be the last write before this command.
-            let may_catch_up = epoch_ms(SystemTime::now() - LAG_MAX)..start_ms;
+            // The accident may be the last write before this command. The backup must also be seen
+            // to advance, since the cluster's clock may be ahead.
+            let end_ms = backup_restore::end_ms(&location);
+            let current_ms = epoch_ms(start).max(*first_end_ms.get_or_insert(end_ms) + 1)..i64::MAX;
+            let has_stopped = end_ms.min(epoch_ms(start)) < epoch_ms(SystemTime::now() - LAG_MAX);
             if !matches!(moment, Moment::BeforeDelete(_))
-                || !may_catch_up.contains(&backup_restore::end_ms(&location))
+                || current_ms.contains(&end_ms)
+                || has_stopped
             {
-                break backup_restore::restore(invocation, &mut location, moment, start_ms, work)
+                break backup_restore::restore(invocation, &mut location, moment, current_ms, work)
                     .await;
             }
             tokio::time::sleep(POLL).await;

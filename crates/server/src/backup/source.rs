@@ -130,9 +130,11 @@ impl writer::Member for BackupSource {
 
     fn manifest(&self) -> Manifest {
         let history = self.reader.history_record();
-        let unstarted = self.reader.members().into_iter().filter(|it| !it.is_published());
+        let members = self.reader.members();
+        let unstarted = members.iter().filter(|it| !it.is_published()).map(|it| it.id).collect();
+        let peer_urls = members.into_iter().flat_map(|it| it.peer_urls).collect();
         let writer = self.config.initial_advertise_peer_urls.to_strings().join(",");
-        Manifest { history, writer, unstarted: unstarted.map(|member| member.id).collect() }
+        Manifest { history, writer, peer_urls, unstarted }
     }
 
     fn key_count(&self) -> u64 {

@@ -74,7 +74,10 @@ pub enum Error {
          it empty with --join"
     )]
     AlreadyBootstrapped(u64),
-    #[error("this member has no data, and finds no running cluster; {0}")]
+    #[error(
+        "this member has no data, and reaches no running cluster. If other members still have their \
+         data, start them first. Otherwise, {0}"
+    )]
     OwnBackup(retcd_backup::Error),
     #[error(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"

@@ -7,7 +7,8 @@ use retcd_testkit::fixture::{Numbers, client_of, etcdctl};
 use retcd_testkit::http::metric;
 use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{
-    BucketFaults, BucketServer, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, binary,
+    BucketFaults, BucketServer, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, binary,
+    server_binary,
 };
 use tempfile::TempDir;
 
@@ -98,6 +99,27 @@ async fn a_member_bootstraps_beside_its_own_backup_only_on_purpose() {
         site.cluster.start_again(0);
         site.cluster.process(0).expect("the backup has a new copy", CLUSTER_TIMEOUT);
     }
+}
+
+#[tokio::test]
+async fn a_member_recognizes_a_backup_that_another_member_has_written() {
+    let mut site = Site::start(Plan::new(2)).await;
+    let follower = 1 - site.cluster.leader().await;
+    let dir = TempDir::new().unwrap();
+    for slot in 0..2 {
+        site.cluster.kill(slot);
+    }
+    let (name, url) = (site.cluster.name(follower), site.cluster.peer_url(follower));
+    let mut command = Command::new(server_binary());
+    command.args(["--backup-url", URL, "--name", name, "--data-dir"]).arg(dir.path());
+    command.args(["--listen-peer-urls", &url, "--initial-advertise-peer-urls", &url]);
+    command.args(["--initial-cluster", &format!("{name}={url}")]);
+    command.args([
+        "--listen-client-urls=http://127.0.0.1:0",
+        "--advertise-client-urls=http://127.0.0.1:0",
+    ]);
+    Process::spawn(command.envs(site.bucket.environment()))
+        .expect("its own backup", CLUSTER_TIMEOUT);
 }
 
 #[tokio::test]
