@@ -65,6 +65,10 @@ impl LogContent {
         self.batches.iter().flat_map(|batch| &batch.entries)
     }
 
+    pub(crate) fn is_partial(&self) -> bool {
+        self.batches.last().is_some_and(|batch| batch.is_partial)
+    }
+
     /// The part after a position; `None` if this log has another entry there.
     pub(crate) fn after(mut self, at: Position) -> Option<Self> {
         if self.entries().any(|entry| entry.index == at.index && entry.term != at.term) {

@@ -34,6 +34,8 @@ pub struct Extent {
     pub last: Point,
     /// The number of keys at the end of the log, if it was recorded.
     pub key_count: Option<u64>,
+    /// The writer was refilling from the WAL: the log goes on after the last span, to an unknown revision.
+    pub is_end_partial: bool,
 }
 
 impl Plan<'_> {
@@ -56,7 +58,13 @@ impl Plan<'_> {
             self.time_at(self.known_end(), Some(&end)).map_or(copy_ms, |(time_ms, _)| time_ms);
         let last = Point { revision: revisions.max().unwrap_or(0), time_ms };
         let first = copies.chain(spans.iter().map(|span| span.first)).next().unwrap_or(last);
-        Ok(Extent { spans, first, last, key_count: end.key_count })
+        Ok(Extent {
+            spans,
+            first,
+            last,
+            key_count: end.key_count,
+            is_end_partial: end.is_partial(),
+        })
     }
 
     async fn end_of_log(&mut self) -> Result<LogContent, Error> {
@@ -73,7 +81,8 @@ impl Plan<'_> {
     /// `None` if an object was discarded meanwhile.
     async fn spans(&mut self) -> Result<Option<Vec<Span>>, Error> {
         let first_ms = self.first_time_ms().await?;
-        let mut spans: Vec<(Span, Position)> = Vec::new();
+        // Each with the positions of its last start and of its end.
+        let mut spans: Vec<(Span, Position, Position)> = Vec::new();
         for start in self.starts() {
             let (mut point, end) = (start.point(), self.usable.reach(start.position()));
             if start == Start::Empty {
@@ -81,32 +90,40 @@ impl Plan<'_> {
             }
             let copies = usize::from(start != Start::Empty);
             match spans.last_mut() {
-                Some((span, reached)) if *reached >= start.position() => {
+                Some((span, last_start, reached)) if *reached >= start.position() => {
                     (span.copies, span.last, *reached) = (span.copies + copies, point, end);
+                    *last_start = start.position();
                 }
                 _ => spans.push((
                     Span { first: point, last: point, copies, is_end_confirmed: false },
+                    start.position(),
                     end,
                 )),
             }
         }
-        for (span, end) in &mut spans {
-            let names = self.usable.log.iter().map(|object| object.name);
+        for (span, start, end) in &mut spans {
             let mut section = None;
-            if let Some(name) = names.rev().find(|name| name.last == *end) {
+            while section.is_none()
+                && let Some(object) = self.usable.log.iter().rfind(|it| it.name.last == *end)
+            {
+                let name = object.name;
                 let Some(file) = self.read_log(&name, Check::Last).await? else { return Ok(None) };
-                if file.last.batches.last().is_some_and(|batch| batch.is_partial) {
-                    continue;
+                if !file.last.is_partial() {
+                    // The revision in a copy's name is only an upper bound.
+                    span.last.revision = file.last.batches.last().map_or(0, |batch| batch.revision);
+                    section = Some(file.last);
+                } else if *end > *start {
+                    // The span ends at the last revision that is known.
+                    *end = name.before.max(*start);
+                } else {
+                    break;
                 }
-                // The revision in a copy's name is only an upper bound.
-                span.last.revision = file.last.batches.last().map_or(0, |batch| batch.revision);
-                section = Some(file.last);
             }
             if let Some(time) = self.time_at(*end, section.as_ref()) {
                 (span.last.time_ms, span.is_end_confirmed) = time;
             }
         }
-        Ok(Some(spans.into_iter().map(|(span, _)| span).collect()))
+        Ok(Some(spans.into_iter().map(|(span, ..)| span).collect()))
     }
 
     /// The earliest time that can be restored without a copy. Unless all objects are surveyed, the

@@ -246,7 +246,7 @@ async fn compare_hash(plan: &mut Plan<'_>, work: Work<'_>) -> Result<Proof, Erro
 
 /// What the user needs to choose a history.
 fn describe(Surveyed { plan, extent, unreadable }: &Surveyed<'_>) -> String {
-    let Extent { first, last, key_count, spans } = extent;
+    let Extent { first, last, key_count, spans, .. } = extent;
     let state = match unreadable {
         Some(error) => format!("; unreadable: {error}"),
         None if spans.is_empty() => "; not restorable".to_owned(),

@@ -171,7 +171,7 @@ impl<'k> State<'k> {
                     if self.is_at(target) {
                         return Ok(true);
                     }
-                    self.time_ms = batch.time_ms;
+                    self.time_ms = if batch.is_partial { self.time_ms } else { batch.time_ms };
                     self.apply(entry)?;
                 }
                 self.compare_revision(batch);

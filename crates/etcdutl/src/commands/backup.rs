@@ -133,13 +133,18 @@ pub(super) fn describe_end(surveyed: &Surveyed<'_>) -> Option<String> {
     ))
 }
 
-/// Why a restore of the newest state would be refused, by what the plan has read so far.
+/// Why the newest state cannot be restored, by what the plan has read so far.
 pub(super) fn shortfall(surveyed: &Surveyed<'_>) -> Option<String> {
     let Surveyed { plan, extent, .. } = surveyed;
     let (history, reached, known) =
         (plan.name(), plan.reachable_end().index, plan.known_end().index);
     match extent.spans.last() {
         None => Some(format!("cluster {history} has no usable copy of the database")),
+        Some(span) if extent.is_end_partial && !plan.is_short() => Some(format!(
+            "cluster {history} has not caught up: it has only some of the writes after revision {}. \
+             A restore without a target gets those, and prints their revision",
+            span.last.revision
+        )),
         Some(span) => plan.is_short().then(|| {
             format!(
                 "cluster {history} has a gap after revision {}: its log went on to entry {known}, but \

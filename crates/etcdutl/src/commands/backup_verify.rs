@@ -88,7 +88,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
                 );
             }
         }
-        for (surveyed, role) in location.histories.iter_mut().zip(roles) {
+        for (surveyed, role) in location.histories.iter_mut().zip(&roles) {
             match role {
                 Role::Current => {
                     report
@@ -99,10 +99,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
                 Role::Earlier if surveyed.unreadable.is_none() && surveyed.plan.has_had_copy() => {
                     report.add(&store, surveyed, None).await?;
                 }
-                Role::Earlier => {}
-                Role::Former => report.lines.push(describe_former(&store, surveyed, is_written)),
+                Role::Earlier | Role::Former => {}
             }
         }
+        let is_replaced = is_written && report.failures.is_empty() && report.damaged_objects == 0;
+        let former = location.histories.iter().zip(roles).filter(|it| it.1 == Role::Former);
+        report.lines.extend(former.map(|(it, _)| describe_former(&store, it, is_replaced)));
         Ok(())
     })?;
     write_out(report.lines.concat().as_bytes())?;
@@ -118,13 +120,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
 }
 
-fn describe_former(store: &Store, surveyed: &Surveyed<'_>, is_written: bool) -> String {
+fn describe_former(store: &Store, surveyed: &Surveyed<'_>, is_replaced: bool) -> String {
     let (history, end) = (surveyed.plan.name(), format_time(surveyed.extent.last.time_ms));
-    let advice = if is_written {
+    let advice = if is_replaced {
         let location = store.location().trim_end_matches('/');
         format!("When you no longer need it, delete {location}/{history}/")
     } else {
-        "Keep it for now: no cluster is writing a backup here".to_owned()
+        "Keep it for now: no cluster is writing an intact backup here".to_owned()
     };
     format!(
         "former cluster {history}: not checked; it ended at {end}, and never expires. {advice}\n"

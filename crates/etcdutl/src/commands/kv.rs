@@ -132,8 +132,10 @@ fn export_backup(invocation: &Invocation, prefix: &[u8], moment: &Moment) -> Res
             // The accident may be the last write before this command. The backup must also be seen
             // to advance, since the cluster's clock may be ahead.
             let end_ms = backup_restore::end_ms(&location);
+            let is_first = first_end_ms.is_none();
             let current_ms = epoch_ms(start).max(*first_end_ms.get_or_insert(end_ms) + 1)..i64::MAX;
-            let has_stopped = end_ms.min(epoch_ms(start)) < epoch_ms(SystemTime::now() - LAG_MAX);
+            let has_stopped =
+                !is_first && end_ms.min(epoch_ms(start)) < epoch_ms(SystemTime::now() - LAG_MAX);
             if !matches!(moment, Moment::BeforeDelete(_))
                 || current_ms.contains(&end_ms)
                 || has_stopped

@@ -58,6 +58,18 @@ fn a_backup_that_was_refilled_and_has_stopped_is_restored() {
         let (succeeds, text) = etcdutl(&format!("{command} --from backup --before-delete small/0"));
         assert!(!succeeds && text.contains("use --to-revision 12"), "{text}");
     }
+    // As if the writer had been killed after the first object of the refill.
+    let cut = "rm */head/latest */log/000000000000000000{14,19,20}-*";
+    assert!(
+        Command::new("bash")
+            .args(["-c", cut])
+            .current_dir(dir.path().join("backup"))
+            .status()
+            .unwrap()
+            .success()
+    );
+    let (_, text) = etcdutl("backup list backup");
+    assert!(text.contains("only some of the writes after revision 2"), "{text}");
 }
 
 /// In all backups a third learner was refused, and concurrent puts met a limit of one key, except
