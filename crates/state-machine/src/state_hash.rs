@@ -48,7 +48,7 @@ pub struct StateHasher {
     /// The revision of the last finished compaction, and of the last one, finished or not.
     finished: i64,
     compacted: i64,
-    /// For each key that changed from `finished` to `compacted`, the hash of its last version there.
+    /// For each key that changed from `finished` to `compacted`, its last version's hash.
     kept: BTreeMap<u64, u64>,
     /// The records from this key on are scanned, since a compressed item lacks the value.
     resume_at: Option<Vec<u8>>,

@@ -64,6 +64,5 @@
   annotations: {summary: "{{ $labels.namespace }}/{{ $labels.pod }} reports that the backup lags by more than a minute"}
 - alert: EtcdBackupNeedsAttention
   expr: retcd_backup_has_problem{MEMBERS} == 1
-  for: 1m
   labels: {CLUSTER, severity: warning}
   annotations: {summary: "{{ $labels.namespace }}/{{ $labels.pod }} reports a problem with the backup"}

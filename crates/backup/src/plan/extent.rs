@@ -34,7 +34,7 @@ pub struct Extent {
     pub last: Point,
     /// The number of keys at the end of the log, if it was recorded.
     pub key_count: Option<u64>,
-    /// The writer was refilling from the WAL: the log goes on after the last span, to an unknown revision.
+    /// The writer was refilling from the WAL, so the log goes on to an unknown revision.
     pub is_end_partial: bool,
 }
 

@@ -330,7 +330,7 @@ async fn a_deletion_that_only_a_survivor_had_is_not_replaced_by_an_older_one() {
                 .status()
                 .unwrap()
                 .success()
-        )
+        );
     };
     cluster.pause(0);
     copy("backup", "stalled");

@@ -149,7 +149,9 @@ async fn an_empty_cluster_reports_its_backup_when_that_is_mounted_late() {
     site.cluster.process(0).expect("the backup has a new copy", CLUSTER_TIMEOUT);
     site.cluster.stop(0).await;
     site.bucket.remove_prefix("");
-    objects.into_iter().for_each(|(content, name)| site.bucket.put(&name, content));
+    for (content, name) in objects {
+        site.bucket.put(&name, content);
+    }
     site.cluster.start_again(0);
     site.cluster.serving(0).await;
     site.wait_for_advice(true).await;
