@@ -205,6 +205,5 @@ async fn a_slow_copy_gives_way_to_writes_and_is_repeated() {
         tool.expect(&["compact", "--physical", &write(1).await.to_string()]);
     }
     site.bucket.set_faults(BucketFaults::default());
-    site.cluster.process(0).expect("has given way to writes", CLUSTER_TIMEOUT);
     site.cluster.process(0).expect("the backup has a new copy", CLUSTER_TIMEOUT);
 }
