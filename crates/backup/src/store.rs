@@ -61,18 +61,6 @@ pub(crate) struct Object {
 }
 
 impl Store {
-    /// Finds out whether a location can name a store, without looking at it.
-    ///
-    /// # Errors
-    /// A URL of another kind; credentials are missing.
-    pub fn check(location: &str) -> Result<(), Error> {
-        let invalid = |reason| Error::Location { location: location.to_owned(), reason };
-        match directory(location).map_err(invalid)? {
-            Some(_) => Ok(()),
-            None => Store::open(location, false).map(drop),
-        }
-    }
-
     /// Opens a directory, or a URL such as `s3://bucket/path`, `gs://…`, `az://…`. Credentials and endpoints come from the environment,
     /// by the names that the tools of these services use. `create`: a missing directory is made, for its owner alone.
     ///
