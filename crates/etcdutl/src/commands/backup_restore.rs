@@ -1,11 +1,10 @@
 //! `restore`: makes the data directory of a member of a new cluster from a continuous backup, as of any moment.
 
-use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use retcd_backup::plan::{Bracket, Location};
 use retcd_backup::restore::{self, Deleted, Moment, Restored, Work};
-use retcd_backup::writer::epoch_ms;
+use retcd_backup::writer::{LAG_MAX, epoch_ms};
 use retcd_backup::{Error, HistoryName, Keys, Manifest, Shortfall, Store, format_time, is_running};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::NewCluster;
@@ -27,9 +26,8 @@ pub(super) const TO_TIME: Flag = Flag::text(
     "point in time to restore: 2026-01-31T12:00:00Z, or 10m for ten minutes ago",
 );
 
-/// A cluster is stopped before it is restored, so its backup may have ended this long ago. It is
-/// the default of `backup verify --max-lag`.
-const OUTAGE_MAX: Duration = Duration::from_mins(10);
+/// How often `--before-delete` checks whether the backup has reached the present.
+const POLL: Duration = Duration::from_secs(2);
 
 pub(super) const COMMAND: Command = Command {
     operands: "--from <directory or URL> [options]",
@@ -67,17 +65,16 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let has_others = cluster_at(invocation, 0, None)?.members.len() > 1;
     let disk_keys = keys::read(invocation)?;
     let (to, member) = begin(invocation)?;
-    let now = SystemTime::now();
-    let current_ms = epoch_ms(now - OUTAGE_MAX)..epoch_ms(now + OUTAGE_MAX);
     let database = member.staging().backend_path();
     let (restored, revisions, same_state) = wait_for(async {
         let store = Store::open(flags.text("from"), false)?;
         let _ticker = progress::of_backup_restore(&store, &member.staging().snap_dir());
+        let is_current = await_present(invocation, &store, keys.as_ref(), only, &moment).await?;
         let mut location = Location::read(&store, keys.as_ref()).await?;
         let revisions = UsedRevisions::at(&location);
         only.map_or(Ok(()), |history| location.select(history))?;
         let work = Work { database: &database, keys: &disk_keys };
-        let restored = restore(invocation, &mut location, &moment, current_ms, work).await?;
+        let restored = restore(invocation, &mut location, &moment, is_current, work).await?;
         let same_state = match moment {
             _ if !has_others => None,
             _ if restored.is_first_of_revision => Some(Moment::Revision(restored.point.revision)),
@@ -117,13 +114,46 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Restores a database, and logs all that casts doubt on it. A backup that ends outside
-/// `current_ms` has stopped, so its last deletion may not be the cluster's.
+/// For `--before-delete`, waits until the backup has all writes from before this call, since the
+/// accident may be the last of them. Returns false if that was not seen.
+pub(super) async fn await_present(
+    invocation: &Invocation,
+    store: &Store,
+    keys: Option<&Keys>,
+    only: Option<HistoryName>,
+    moment: &Moment,
+) -> Result<bool, Error> {
+    if !matches!(moment, Moment::BeforeDelete(_)) || invocation.flags.bool(ACCEPT_LOSS.name) {
+        return Ok(false);
+    }
+    let read_end_ms = async || {
+        let mut location = Location::read(store, keys).await?;
+        only.map_or(Ok(()), |history| location.select(history))?;
+        Ok::<_, Error>(end_ms(&location))
+    };
+    let start_ms = epoch_ms(SystemTime::now());
+    let first_end_ms = read_end_ms().await?;
+    log::info("waiting until the backup reaches the present", &[]);
+    loop {
+        tokio::time::sleep(POLL).await;
+        let end_ms = read_end_ms().await?;
+        // The end must also advance, since the cluster's clock may be ahead.
+        if end_ms >= start_ms && end_ms > first_end_ms {
+            return Ok(true);
+        }
+        if end_ms.min(start_ms) < epoch_ms(SystemTime::now() - LAG_MAX) {
+            return Ok(false);
+        }
+    }
+}
+
+/// Restores a database, and logs all that casts doubt on it. `is_current` comes from
+/// [`await_present`].
 pub(super) async fn restore(
     invocation: &Invocation,
     location: &mut Location<'_>,
     moment: &Moment,
-    current_ms: Range<i64>,
+    is_current: bool,
     work: Work<'_>,
 ) -> Result<Restored, Error> {
     backup::warn_of_histories(location);
@@ -135,7 +165,7 @@ pub(super) async fn restore(
     backup::warn_of_faults(location);
     let mut restored = restored?;
     let end_ms = end_ms(location);
-    if matches!(moment, Moment::BeforeDelete(_)) && !current_ms.contains(&end_ms) {
+    if matches!(moment, Moment::BeforeDelete(_)) && !is_current {
         let shortfall =
             Shortfall::LaterDeletion { time_ms: end_ms, revision: restored.point.revision };
         if !accepts_loss {
@@ -152,7 +182,7 @@ pub(super) async fn restore(
 }
 
 /// The time of the last state that can be restored.
-pub(super) fn end_ms(location: &Location<'_>) -> i64 {
+fn end_ms(location: &Location<'_>) -> i64 {
     let span = location.histories.last().and_then(|it| it.extent.spans.last());
     span.map_or(0, |span| span.last.time_ms)
 }

@@ -2,14 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use prost::Message;
 use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use retcd_api::prefix_end;
 use retcd_backup::plan::Location;
 use retcd_backup::restore::{Deleted, Moment, Work};
-use retcd_backup::writer::{LAG_MAX, epoch_ms};
 use retcd_backup::{Store, format_time};
 use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, write_out};
@@ -27,8 +25,6 @@ use crate::unfinished::Scratch;
 use crate::{keys, log, progress};
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// How often `--before-delete` checks whether the backup has reached the present.
-const POLL: Duration = Duration::from_secs(2);
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",
@@ -122,29 +118,14 @@ fn export_backup(invocation: &Invocation, prefix: &[u8], moment: &Moment) -> Res
     let disk_keys = if keys.is_some() { Keys::random() } else { keys::read(invocation)? };
     let scratch = Scratch::make()?;
     let work = Work { database: &scratch.database(), keys: &disk_keys };
-    let (start, mut first_end_ms) = (SystemTime::now(), None);
     let restored = wait_for(async {
         let store = Store::open(invocation.flags.text("from"), false)?;
         let _ticker = progress::of_backup_reads("read the backup", &store);
-        loop {
-            let mut location = Location::read(&store, keys.as_ref()).await?;
-            only.map_or(Ok(()), |history| location.select(history))?;
-            // The accident may be the last write before this command. The backup must also be seen
-            // to advance, since the cluster's clock may be ahead.
-            let end_ms = backup_restore::end_ms(&location);
-            let is_first = first_end_ms.is_none();
-            let current_ms = epoch_ms(start).max(*first_end_ms.get_or_insert(end_ms) + 1)..i64::MAX;
-            let has_stopped =
-                !is_first && end_ms.min(epoch_ms(start)) < epoch_ms(SystemTime::now() - LAG_MAX);
-            if !matches!(moment, Moment::BeforeDelete(_))
-                || current_ms.contains(&end_ms)
-                || has_stopped
-            {
-                break backup_restore::restore(invocation, &mut location, moment, current_ms, work)
-                    .await;
-            }
-            tokio::time::sleep(POLL).await;
-        }
+        let is_current =
+            backup_restore::await_present(invocation, &store, keys.as_ref(), only, moment).await?;
+        let mut location = Location::read(&store, keys.as_ref()).await?;
+        only.map_or(Ok(()), |history| location.select(history))?;
+        backup_restore::restore(invocation, &mut location, moment, is_current, work).await
     })?;
     let (revision, cluster) = (restored.point.revision, Some(restored.history.cluster_id));
     let time = format_time(restored.point.time_ms);

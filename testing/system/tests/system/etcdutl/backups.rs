@@ -349,3 +349,15 @@ async fn a_deletion_that_only_a_survivor_had_is_not_replaced_by_an_older_one() {
     assert!(!succeeds || text.contains(r#""revision": "4""#), "{text}");
     drop(member);
 }
+
+#[tokio::test]
+async fn a_backup_that_has_just_stopped_is_not_trusted_with_the_last_deletion() {
+    let site = Site::new();
+    let (member, _) = site.start(None);
+    put(&member, &["k"]);
+    Tool::new(&binary("etcdctl"), &member.endpoint()).expect(&["del", "k"]);
+    site.wait_for_revision(3).await;
+    drop(member);
+    let (succeeds, text) = site.run("restore --from backup --before-delete k --data-dir new");
+    assert!(!succeeds && text.contains("use --to-revision 2"), "{text}");
+}

@@ -10,6 +10,7 @@ use crate::programs;
 use crate::run::Run;
 use crate::run::backup_location::BackupLocation;
 use crate::run::commands::Output;
+use crate::run::host::Affiliation;
 use crate::run::steps::recovery::{ACCEPT_LOSS, words};
 use crate::run::stop::{Outcome, finding, unmet, violated};
 use crate::story::{Point, Program};
@@ -142,6 +143,10 @@ impl Run {
         let mut args = location.restore_args();
         let is_future = goal.point == Point::Future;
         args.extend(goal.flag.clone().filter(|_| !is_future || *KNOWS_HISTORIES));
+        // The backup of a stopped cluster cannot show that it has the last deletion.
+        if goal.point == Point::BeforeDelete && self.hosts[slot].affiliation == Affiliation::Main {
+            args.push(ACCEPT_LOSS.to_owned());
+        }
         let mut output = self.create_data_dir(&args, slot, members).await?;
         if self.must_choose_history(&output) {
             args.push(format!("--cluster={}", goal.checkpoint.history));
