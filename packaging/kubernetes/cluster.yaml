@@ -126,6 +126,9 @@ spec:
             requests: {cpu: 100m, memory: 256Mi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/etcd}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,6 +1,8 @@
 """Scenarios of disaster recovery."""
 
+import re
 import shutil
+from datetime import UTC, datetime
 
 from clients import LOCK
 from deployment import configure, deploy, provide_snapshot, revision, save_outdated_snapshot, second_attempt, wait_for_backup
@@ -54,12 +56,16 @@ def restore_keys(lab: Lab) -> None:
         # The deleted state has a lock and a registration, which must not return beside the new ones.
         former = lab.clients()
         former.kill()
+        wait_for_backup(lab)
+        time = datetime.now(UTC).isoformat()
         assert LOCK in lab.ask("m1", "del --prefix app/ --prev-kv")
+        [deletion_text] = re.findall(r"^(\d+) .* deleted \d+ keys", lab.ask("m1", "kv log app/"), re.MULTILINE)[:1]
+        typed = {"REVISIONS app/": f"{deletion_text} app/ --yes", "TIME": time, "import app.jsonl": "import app.jsonl --yes"}
         if recipe == "Point-in-time":
             lab.ask("m1", f"compact {revision(lab)}")
             wait_for_backup(lab)
         with lab.undisturbed():
-            lab.follow(RECOVERY.under(recipe))
+            lab.follow(RECOVERY.under(recipe), (), **typed)
         assert lab.acknowledged | {"app/greeting"} <= set(lab.ask("m2", "get --prefix app/").split())
 
 

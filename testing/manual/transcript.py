@@ -12,6 +12,7 @@ from pages import Block
 
 INTERRUPT = "^C\n"
 SECOND_TERMINAL = "# In a second terminal\n"
+CONFIRMATION = re.compile(r"^.* Apply\? \[y/N\] y\n", re.MULTILINE)
 TYPED_INPUT = ("watch ", "progress\n")
 
 
@@ -44,7 +45,9 @@ def examples(block: Block) -> Iterator[Example]:
         command, *lines = text.splitlines(keepends=True)
         while subprocess.run(["bash", "-n"], input=command, text=True, capture_output=True).stderr:
             command += lines.pop(0)
-        yield Example(command, "".join(lines))
+        # The host has no terminal on which a question could be answered.
+        output, questions = CONFIRMATION.subn("", "".join(lines))
+        yield Example(command.rstrip() + " --yes\n" if questions else command, output)
 
 
 def follow(host: Host, blocks: list[Block]) -> None:

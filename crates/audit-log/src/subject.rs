@@ -89,7 +89,13 @@ impl<'a> Subject<'a> {
                 id: lease(2),
                 ..Subject::of_range(bytes(request, 1), b"")
             },
-            Rpc::Leader | Rpc::Observe | Rpc::Children | Rpc::Usage | Rpc::Search | Rpc::Locks => {
+            Rpc::Leader
+            | Rpc::Observe
+            | Rpc::Children
+            | Rpc::Usage
+            | Rpc::Search
+            | Rpc::Changes
+            | Rpc::Locks => {
                 Subject { is_prefix: true, ..Subject::of_range(bytes(request, 1), b"") }
             }
             Rpc::Proclaim | Rpc::Resign => Subject::of_range(nested(request, 1, 2), b""),

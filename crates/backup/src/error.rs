@@ -109,6 +109,15 @@ pub enum Error {
     )]
     SkippedRevision { revision: i64, next: i64 },
 
+    #[error(
+        "keys under the prefix were deleted more than once. --to-revision {} is before the last \
+         deletion, and --to-revision {} before the previous one. --to-time reaches earlier ones, \
+         and so does a deleted key after --before-delete",
+        last - 1,
+        earlier - 1
+    )]
+    SeveralDeletions { last: i64, earlier: i64 },
+
     #[error("the backup has no deletion of {key}")]
     NeverDeleted {
         key: String,

@@ -1,12 +1,12 @@
 //! Inspection: what lies in the store, and what the members do. Only members of retcd have this service.
 
 use retcd_api::retcdpb::{
-    ChildrenRequest, ChildrenResponse, ConditionsRequest, ConditionsResponse, DecodeRequest,
-    DecodeResponse, HistoryRequest, HistoryResponse, KindsRequest, KindsResponse, LimitsRequest,
-    LimitsResponse, LoadRequest, LoadResponse, LocksRequest, LocksResponse, MembersRequest,
-    MembersResponse, MigrationRequest, MigrationResponse, OverviewRequest, OverviewResponse,
-    RedundancyRequest, RedundancyResponse, RulesRequest, RulesResponse, SearchRequest,
-    SearchResponse, UsageRequest, UsageResponse,
+    ChangesRequest, ChangesResponse, ChildrenRequest, ChildrenResponse, ConditionsRequest,
+    ConditionsResponse, DecodeRequest, DecodeResponse, HistoryRequest, HistoryResponse,
+    KindsRequest, KindsResponse, LimitsRequest, LimitsResponse, LoadRequest, LoadResponse,
+    LocksRequest, LocksResponse, MembersRequest, MembersResponse, MigrationRequest,
+    MigrationResponse, OverviewRequest, OverviewResponse, RedundancyRequest, RedundancyResponse,
+    RulesRequest, RulesResponse, SearchRequest, SearchResponse, UsageRequest, UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -91,6 +91,19 @@ impl Inspection {
         let request = HistoryRequest { key: joined(namespace, &request.key), ..request };
         let mut reply: HistoryResponse = self.ask("/retcdpb.Inspection/History", &request).await?;
         strip_events(namespace, &mut reply.versions);
+        Ok(reply)
+    }
+
+    /// The changes under a prefix in a range of revisions, page by page.
+    pub async fn changes(&self, mut request: ChangesRequest) -> Result<ChangesResponse, Error> {
+        let namespace = &self.client.namespace;
+        request.prefix = joined(namespace, &request.prefix);
+        if !request.after_key.is_empty() {
+            request.after_key = joined(namespace, &request.after_key);
+        }
+        let mut reply: ChangesResponse = self.ask("/retcdpb.Inspection/Changes", &request).await?;
+        strip_events(namespace, &mut reply.events);
+        strip(namespace, &mut reply.next_key);
         Ok(reply)
     }
 

@@ -20,6 +20,7 @@ pub mod completion;
 mod failure;
 mod flags;
 mod help;
+pub mod moment;
 pub mod progress;
 mod resolve;
 mod run;
@@ -32,6 +33,7 @@ pub mod window;
 use std::borrow::Cow;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use retcd_go_format::bidi;
 
@@ -47,6 +49,19 @@ pub use run::run;
 pub fn is_terminal() -> bool {
     static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
     *IS_TERMINAL
+}
+
+static IS_TERMINAL_RESERVED: AtomicBool = AtomicBool::new(false);
+
+/// Keeps progress off a terminal that is also stdout. `kubectl exec -t … >FILE` saves both streams.
+pub fn reserve_terminal_for_data() {
+    let is_shared = is_terminal() && std::io::stderr().is_terminal();
+    IS_TERMINAL_RESERVED.store(is_shared, Ordering::Relaxed);
+}
+
+/// Whether [`reserve_terminal_for_data`] has found such a terminal.
+pub fn is_terminal_reserved() -> bool {
+    IS_TERMINAL_RESERVED.load(Ordering::Relaxed)
 }
 
 /// Output as stdout gets it: with bidirectional controls escaped on a terminal, otherwise exact.

@@ -7,6 +7,8 @@ use prost::Message;
 use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use retcd_client::{Client, Code, Error};
 
+use crate::failure::is_throttled;
+
 const PAGE_BYTES: usize = 4 << 20;
 /// Only a page with a single key may be larger.
 const PAGE_BYTES_MAX: usize = 16 << 20;
@@ -87,6 +89,7 @@ pub(crate) async fn read(
     let bounded = client.with_response_limit(PAGE_BYTES_MAX);
     while request.limit > 1 {
         match bounded.range(request.clone()).await {
+            Err(error) if is_throttled(&error) => return Err(error),
             Err(Error::Rpc(error)) if error.code() == Code::ResourceExhausted => {
                 request.limit = (request.limit / 8).max(1);
             }

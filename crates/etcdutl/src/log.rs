@@ -6,7 +6,9 @@ use std::time::SystemTime;
 use retcd_go_format::{json, local_time::LocalTime};
 
 pub(crate) fn info(message: &str, fields: &[(&str, &str)]) {
-    line("info", message, fields);
+    if !retcd_command_line::is_terminal_reserved() {
+        line("info", message, fields);
+    }
 }
 
 pub(crate) fn warn(message: &str, fields: &[(&str, &str)]) {

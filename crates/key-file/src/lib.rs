@@ -33,6 +33,14 @@ pub struct Header {
     pub revision: i64,
 }
 
+impl Header {
+    /// The error for a source without keys, which is usually a mistyped prefix.
+    pub fn no_keys(&self) -> String {
+        let prefix = String::from_utf8_lossy(&self.prefix);
+        format!("there are no keys under '{}' at revision {}", prefix.escape_debug(), self.revision)
+    }
+}
+
 /// A key with its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record {

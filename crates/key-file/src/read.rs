@@ -10,6 +10,7 @@ use std::io::Read;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
@@ -56,6 +57,7 @@ pub fn read(
         has_objects: false,
         has_count: false,
         has_values: false,
+        base64_votes: Some(0),
     };
     let mut parser = serde_json::Deserializer::from_reader(Text::new(input, &line));
     let parsed = loop {
@@ -94,6 +96,9 @@ struct File<'a> {
     has_count: bool,
     /// Whether a key of the current `get` response has a value.
     has_values: bool,
+    /// The plain keys that look like base64, less those that may be so by chance. `None` once a key
+    /// cannot be base64.
+    base64_votes: Option<i64>,
 }
 
 impl File<'_> {
@@ -101,7 +106,10 @@ impl File<'_> {
         if self.has_count {
             return Err("the file continues after its count: import one export at a time".into());
         }
+        let is_plain = fields.0.iter().any(|field| field.0 == "key");
         if let Some(key) = fields.bytes("key")? {
+            let vote = base64_vote(&key).filter(|_| is_plain && self.origin.header.is_none());
+            self.base64_votes = self.base64_votes.and_then(|votes| Some(votes + vote?));
             let value = fields.bytes("value")?.ok_or("the key has no \"value\"")?;
             let lease = fields.take("lease").map_or(Ok(0), |it| id("lease", &it, 16))?;
             let ttl = fields.number("ttl")?.unwrap_or(0);
@@ -179,8 +187,21 @@ impl File<'_> {
         if self.origin.header.is_some() && !self.has_count {
             return Err("the file ends without its count: it is cut".into());
         }
+        if self.base64_votes.is_some_and(|votes| votes > 0) {
+            return Err("the keys look like base64, as in the output of `get -w json`. If they are, \
+                        name the fields key_base64 and value_base64; if not, encode a key as key_base64"
+                .into());
+        }
         Ok(self.origin)
     }
+}
+
+/// 1 for base64 that is padded or encodes text, -1 for a key such as `name`, which is base64 by
+/// chance, and `None` for all others.
+fn base64_vote(key: &[u8]) -> Option<i64> {
+    let decoded = BASE64_STANDARD.decode(key).ok()?;
+    let is_text = str::from_utf8(&decoded).is_ok_and(|text| !text.contains(char::is_control));
+    Some(if is_text || key.ends_with(b"=") { 1 } else { -1 })
 }
 
 /// An object, or an array of them.

@@ -132,6 +132,21 @@ fn the_output_of_get_is_read() {
 }
 
 #[test]
+fn keys_that_are_still_in_base64_are_refused() {
+    let file = |field: &str, keys: &[&str]| {
+        let lines = keys.iter().map(|key| format!(r#"{{"{field}":"{key}","value":"MQ=="}}"#));
+        parse(lines.collect::<Vec<_>>().concat())
+    };
+    for keys in [&["L2FwcC96b25l"][..], &["YQ==", "/w==", "////"]] {
+        assert!(file("key", keys).unwrap_err().contains("look like base64"));
+        assert!(file("key_base64", keys).is_ok());
+    }
+    for keys in [&["name", "app/port"][..], &["YQ==", "a"], &["YWJj", "name", "port"]] {
+        assert!(file("key", keys).is_ok(), "{keys:?}");
+    }
+}
+
+#[test]
 fn the_keys_of_read_write_locks_and_barriers_are_queued() {
     assert!(is_queued(b"l/write/9c-1f", 31) && is_queued(b"l/waiters/9c--1f", -31));
     assert!(is_queued(b"l/read/1799211600000000000", 31));

@@ -40,6 +40,11 @@ impl Encoder {
         self.count += 1;
     }
 
+    /// The number of keys so far.
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
     /// Removes and returns the lines so far.
     pub fn take(&mut self) -> String {
         std::mem::take(&mut self.text)

@@ -222,6 +222,8 @@ rpcs! {
         (Read) Read [keys];
     History: "retcdpb.Inspection" "History" Unary [] ["inspection/history"]
         (Read) Read [keys];
+    Changes: "retcdpb.Inspection" "Changes" Unary [] ["inspection/changes"]
+        (Read) Read [keys];
     Locks: "retcdpb.Inspection" "Locks" Unary [] ["inspection/locks"]
         (Read) Read [keys];
     Members: "retcdpb.Inspection" "Members" Unary [Learner Arbiter] ["inspection/members"]

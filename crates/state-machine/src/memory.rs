@@ -101,7 +101,9 @@ impl Store {
 
     /// Counts both branches.
     fn growth_by_txn(&self, txn: &pb::TxnRequest, bytes_max: u64) -> Growth {
-        let parts = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
+        // Without comparisons a transaction succeeds. etcdctl tests permissions in the other branch.
+        let failure = if txn.compare.is_empty() { &[][..] } else { &txn.failure };
+        let parts = txn.success.iter().chain(failure).map(|op| match &op.request {
             Some(Request::RequestPut(put)) => self.growth_by_put(put),
             Some(Request::RequestDeleteRange(delete)) => self.growth_by_delete(delete, bytes_max),
             Some(Request::RequestTxn(nested)) => self.growth_by_txn(nested, bytes_max),

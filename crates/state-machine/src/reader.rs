@@ -3,6 +3,7 @@
 //! A [`Reader`] is cheap to clone and may be used from any thread. Client threads read keys, members and alarms; the
 //! storage thread takes flushes, and does compaction, cache and hashing in slices.
 
+mod changes;
 mod deletions;
 mod inspection;
 mod limits;

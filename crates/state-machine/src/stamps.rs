@@ -123,10 +123,14 @@ impl Stamp {
     }
 }
 
-/// The stamp of a revision, if the database has it.
-pub(crate) fn read(backend: &dyn Backend, revision: i64) -> Result<Option<Stamp>, Failure> {
-    let stamps = read_block(backend, block_of(revision))?;
-    Ok(stamps.into_iter().find(|stamp| stamp.revision == revision))
+/// The stamps that the database has of these revisions, which are ascending.
+pub(crate) fn read(backend: &dyn Backend, revisions: &[i64]) -> Result<Vec<Stamp>, Failure> {
+    let mut stamps = Vec::new();
+    for wanted in revisions.chunk_by(|one, next| block_of(*one) == block_of(*next)) {
+        let block = read_block(backend, block_of(wanted[0]))?.into_iter();
+        stamps.extend(block.filter(|stamp| wanted.binary_search(&stamp.revision).is_ok()));
+    }
+    Ok(stamps)
 }
 
 /// The changes that add these stamps, which are newer than all in the database.

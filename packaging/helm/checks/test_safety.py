@@ -38,6 +38,12 @@ class Safety(unittest.TestCase):
         mounts = {it["name"]: it["mountPath"] for it in member_pod(objects)["spec"]["containers"][0]["volumeMounts"]}
         self.assertEqual(dict(settings(objects))["ETCD_EXCLUSIVE_DIR"], mounts["data"])
 
+    def test_a_member_has_one_temporary_directory(self) -> None:
+        own = "--set=extraVolumes[0].name=own,extraVolumeMounts[0].name=own,extraVolumeMounts[0].mountPath=/tmp/"
+        for objects, name in (render(), "retcd-tmp"), (render(own), "own"):
+            mounts = member_pod(objects)["spec"]["containers"][0]["volumeMounts"]
+            self.assertEqual([it["name"] for it in mounts if it["mountPath"].startswith("/tmp")], [name])
+
     def test_only_the_peer_certificate_of_a_shared_issuer_has_the_allowed_name(self) -> None:
         values = f"--set={ISSUER},auth.client.secureTransport=true,auth.client.commonNames={{alice,my-retcd-peer}}"
         objects = render(values)

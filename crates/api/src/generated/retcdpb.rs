@@ -251,6 +251,75 @@ impl ::prost::Name for HistoryResponse {
         "/retcdpb.HistoryResponse".into()
     }
 }
+/// The request of Changes.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangesRequest {
+    /// The prefix of the keys. Empty means all keys.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The first revision. Revisions up to the last compaction are left out.
+    #[prost(int64, tag = "2")]
+    pub min_revision: i64,
+    /// The last revision. A member that lags waits for it, and a future revision is refused.
+    #[prost(int64, tag = "3")]
+    pub max_revision: i64,
+    /// Omits the values, and all other fields but the key, the mod revision and the lease.
+    #[prost(bool, tag = "4")]
+    pub keys_only: bool,
+    /// The next_key of the previous page; empty for the first page.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub after_key: ::prost::bytes::Bytes,
+    /// The next_revision of the previous page.
+    #[prost(int64, tag = "6")]
+    pub after_revision: i64,
+}
+impl ::prost::Name for ChangesRequest {
+    const NAME: &'static str = "ChangesRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.ChangesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.ChangesRequest".into()
+    }
+}
+/// A page of changes.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangesResponse {
+    /// The cluster ID, member ID and revision of the responding member.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// One event for each key and revision, with the key's previous version if there was one.
+    #[prost(message, repeated, tag = "2")]
+    pub events: ::prost::alloc::vec::Vec<super::mvccpb::Event>,
+    /// The times and authors of these revisions and of compact_revision, where they are known.
+    #[prost(message, repeated, tag = "3")]
+    pub stamps: ::prost::alloc::vec::Vec<Stamp>,
+    /// The key at which the page ends; empty on the last page.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub next_key: ::prost::bytes::Bytes,
+    /// The revision of that key at which the page ends.
+    #[prost(int64, tag = "5")]
+    pub next_revision: i64,
+    /// The revision of the last compaction.
+    #[prost(int64, tag = "6")]
+    pub compact_revision: i64,
+    /// The last revision before min_revision that has changed a key of this page; 0 if none has.
+    #[prost(int64, tag = "7")]
+    pub older_revision: i64,
+}
+impl ::prost::Name for ChangesResponse {
+    const NAME: &'static str = "ChangesResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.ChangesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.ChangesResponse".into()
+    }
+}
 /// The time and the author of a revision.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2110,6 +2179,31 @@ pub mod inspection_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("retcdpb.Inspection", "History"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the changes under a prefix in a range of revisions, by key and then by revision.
+        pub async fn changes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Changes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("retcdpb.Inspection", "Changes"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists locks and elections, which consist of keys that end with the ID of their lease.

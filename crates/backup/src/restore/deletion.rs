@@ -46,14 +46,33 @@ impl fmt::Display for Deleted {
     }
 }
 
-/// Returns the deletion's revision, and why a later one may have been missed. The search goes back
-/// copy by copy, since a compaction removes the tombstone.
-pub(super) async fn last_deletion(
+/// Returns the deletion's revision, and why a later one may have been missed. Under a prefix it
+/// must be the only one, since a routine deletion may have followed the accident.
+pub(super) async fn find_deletion(
     plan: &mut Plan<'_>,
     deleted: &Deleted,
     work: Work<'_>,
 ) -> Result<(i64, Option<Shortfall>), Error> {
-    let (mut target, mut shortfall) = (Target::Newest, None);
+    let (last, shortfall) = last_deletion(plan, Target::Newest, deleted, work).await?;
+    let before = Target::Revision(last - 1);
+    if matches!(deleted, Deleted::Key(_)) || plan.start_for(before).is_none() {
+        return Ok((last, shortfall));
+    }
+    match last_deletion(plan, before, deleted, work).await {
+        Ok((earlier, _)) => Err(Error::SeveralDeletions { last, earlier }),
+        Err(Error::NeverDeleted { .. } | Error::DeletionUnknown { .. }) => Ok((last, shortfall)),
+        Err(error) => Err(error),
+    }
+}
+
+/// The search goes back from `target` copy by copy, since a compaction removes the tombstone.
+async fn last_deletion(
+    plan: &mut Plan<'_>,
+    mut target: Target,
+    deleted: &Deleted,
+    work: Work<'_>,
+) -> Result<(i64, Option<Shortfall>), Error> {
+    let mut shortfall = None;
     loop {
         let state = replay(plan, target, Some(deleted), work).await?;
         shortfall = shortfall.or(state.shortfall);

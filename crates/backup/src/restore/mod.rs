@@ -13,7 +13,7 @@ use retcd_storage::backend::LmdbBackend;
 use retcd_storage::encryption;
 
 pub use self::deletion::Deleted;
-use self::deletion::last_deletion;
+use self::deletion::find_deletion;
 use self::replay::{State, no_start, replay};
 use crate::names::{HistoryName, Position};
 use crate::plan::{Bracket, Extent, Location, Plan, Surveyed, Target};
@@ -90,7 +90,7 @@ pub async fn restore(
                     return Ok(Restored { bracket: Some(located.bracket), ..restored.await? });
                 }
                 Moment::BeforeDelete(ref deleted) => {
-                    let (deletion, shortfall) = last_deletion(plan, deleted, work).await?;
+                    let (deletion, shortfall) = find_deletion(plan, deleted, work).await?;
                     // The state before it may be in an earlier history.
                     (moment, doubt) = (Moment::Revision(deletion - 1), shortfall);
                     Target::Revision(deletion - 1)

@@ -108,6 +108,14 @@ impl Progress {
     }
 }
 
+impl Client {
+    /// Whether the member that responds never sends requested progress ahead of events.
+    #[doc(hidden)]
+    pub async fn has_reliable_progress(&self) -> bool {
+        is_reliable(self.status().await) == Some(true)
+    }
+}
+
 /// Whether requested progress is never ahead of events, judging by a member's status. etcd fixed
 /// that in 3.4.31 and 3.5.13. Older releases refuse their status to no user.
 fn is_reliable(status: Result<StatusResponse, Error>) -> Option<bool> {

@@ -122,7 +122,7 @@ impl Progress {
     }
 
     fn is_silent(&self) -> bool {
-        self.is_terminal_only && !self.is_terminal
+        self.is_terminal_only && !self.is_terminal || crate::is_terminal_reserved()
     }
 
     fn share(&self) -> (u64, u64) {

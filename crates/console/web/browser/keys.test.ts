@@ -115,6 +115,18 @@ test('the deleted key of a lock is not restored', async ({ open }) => {
   expect(await button(dialog(page), 'Restore').isDisabled()).toBe(true);
 });
 
+test('a deleted key is restored with its lease', async ({ open }) => {
+  await cluster.call('lease/grant', { ID: 0x1ead, TTL: 600 });
+  await cluster.call('kv/put', { key: btoa('service/primary'), value: btoa('pg1'), lease: 0x1ead });
+  await cluster.call('kv/deleterange', { key: btoa('service/primary') });
+  const page = await open(cluster, 'keys');
+  await page.getByRole('searchbox').fill('primary');
+  await page.getByRole('link', { name: /primary deleted/ }).click();
+  await button(page, 'Restore').click();
+  await confirm(page, 'Restore');
+  expect(await cluster.call('kv/range', { key: btoa('service/primary') })).toMatchObject({ kvs: [{ lease: String(0x1ead) }] });
+});
+
 test('a prefix is deleted only after it was typed, and only as it was seen', async ({ open }) => {
   await cluster.putAll(numbered('old/', 20));
   const page = await open(cluster, 'keys');

@@ -2,11 +2,13 @@
 
 mod restore;
 
+use std::time::{Duration, Instant};
+
 use retcd_api::mvccpb::event::EventType;
 use retcd_api::mvccpb::{Event, KeyValue};
 use retcd_api::retcdpb::stamp::Kind;
 use retcd_api::retcdpb::{HistoryRequest, HistoryResponse, Stamp};
-use retcd_client::{Code, Error};
+use retcd_client::{Code, Error, Get};
 use retcd_go_format::time::DateTime;
 
 use crate::print::color::{self, Style};
@@ -16,6 +18,8 @@ use crate::session::Session;
 use crate::{decode, failure};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, is_terminal};
 
+const LAG_PAUSE: Duration = Duration::from_millis(50);
+
 pub(super) const COMMAND: Command = Command {
     operands: "[options] <key>",
     short: "Shows the versions of a key: when, by whom, and what changed",
@@ -23,8 +27,8 @@ pub(super) const COMMAND: Command = Command {
            was written, and what changed. JSON and Kubernetes objects are compared field by field, other text line by line.\n\n\
            etcd members do not support this; use `etcdctl watch --rev` with them.\n\n\
            --restore writes back the value that the key had at a revision, byte for byte. For the revision of a deletion \
-           that is the value before it. The key keeps its current lease, and a deleted key gets none. A deleted key of a lock or an election \
-           is refused. Nothing is written if another client changes the key at the same time. --restore-from reads the value from another cluster, such as one that was restored from a backup.",
+           that is the value before it. The key keeps its current lease, and a deleted key gets its former one. It is refused if that lease has ended, if the key has another lease now, \
+           or if a lock or an election has released the key. Nothing is written if another client changes the key at the same time. --restore-from reads the value from another cluster, such as one that was restored from a backup.",
     flags: &[
         Flag::int_of("limit", "20", "maximum number of versions to show (0 means all)"),
         Flag::int("before", "show only versions before this revision"),
@@ -60,12 +64,31 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let before_revision = flags.int("before").max(0);
     let request = HistoryRequest { key: key.clone().into(), before_revision, ..Default::default() };
-    let mut versions = Versions::open(&session, request, limit)?;
+    let now = newest_revision(&session, key)?;
+    let (start, mut versions) = (Instant::now(), Versions::open(&session, request.clone(), limit)?);
+    // Another endpoint may have served the linearizable read.
+    while versions.page.header.is_some_and(|header| header.revision < now) {
+        if start.elapsed() > session.command_timeout() {
+            return Err(Failure::error(
+                &"the member lags behind the cluster; use another endpoint",
+            ));
+        }
+        std::thread::sleep(LAG_PAUSE);
+        versions = Versions::open(&session, request.clone(), limit)?;
+    }
     if matches!(session.printer.format, Format::Json | Format::Protobuf) {
         return print_encoded(&mut versions, session.printer.format);
     }
     session.printer.simple_only()?;
     print_text(&mut versions, flags.bool("values"))
+}
+
+/// A member lists its own history, even if it is cut off. 0 at a learner, which refuses this read.
+fn newest_revision(session: &Session, key: &[u8]) -> Result<i64, Failure> {
+    match session.block_on(session.client().range(Get::key(key.to_vec()).count_only())) {
+        Err(error) if failure::is_unanswered(&error) => Err(failure::request(&error)),
+        reply => Ok(reply.ok().and_then(|reply| reply.header).map_or(0, |header| header.revision)),
+    }
 }
 
 fn print_encoded(versions: &mut Versions<'_>, format: Format) -> Result<(), Failure> {
@@ -165,7 +188,7 @@ fn revision_of(event: &Event) -> i64 {
 }
 
 /// When and by whom a revision was written, as the end of its line.
-pub(super) fn stamp_text(stamp: &Stamp) -> String {
+fn stamp_text(stamp: &Stamp) -> String {
     let name = printable(stamp.name.as_bytes());
     let when = match stamp.time_ms {
         0 => String::new(),

@@ -160,7 +160,7 @@ fn txn(reply: &TxnResponse) -> String {
     })
 }
 
-pub(super) fn stamp(stamp: &Stamp) -> String {
+pub(crate) fn stamp(stamp: &Stamp) -> String {
     object(|fields| {
         fields.json("revision", stamp.revision);
         fields.number_unless_zero("time_ms", stamp.time_ms);

@@ -8,7 +8,7 @@ pub(crate) mod color;
 pub(crate) mod escape;
 mod fields;
 pub(crate) mod history;
-mod json;
+pub(crate) mod json;
 pub(crate) mod limits;
 pub(crate) mod migration;
 mod protobuf;

@@ -6,9 +6,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_client::{Client, Code, Error, Get, RpcError};
+use retcd_command_line::Failure;
 use tokio::time::Instant;
 
-use crate::failure;
+use crate::diagnosis::Denial;
+use crate::failure::{self, is_throttled};
+use crate::print::printable;
 use crate::session::Session;
 
 /// A call is retried for this many command timeouts: 30 s by default.
@@ -94,14 +97,13 @@ impl Calls {
         &self,
         mut call: impl AsyncFnMut(&Client) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let patience = self.timeout.saturating_mul(PATIENCE_TIMEOUTS);
         let (mut start, mut timeout) = (Instant::now(), self.timeout);
         loop {
             match call(&self.client.with_timeout(timeout)).await {
                 Err(error) if self.is_stopped() => return Err(error),
                 // The member responds, so the wait has an end.
                 Err(error) if is_throttled(&error) => start = Instant::now(),
-                Err(error) if is_transient(&error) && start.elapsed() < patience => {
+                Err(error) if is_transient(&error) && start.elapsed() < self.patience() => {
                     if matches!(error, Error::DeadlineExceeded { .. }) {
                         timeout = timeout.saturating_mul(2);
                     }
@@ -110,6 +112,11 @@ impl Calls {
             }
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// How long a command waits for a cluster that does not respond.
+    pub(crate) fn patience(&self) -> Duration {
+        self.timeout.saturating_mul(PATIENCE_TIMEOUTS)
     }
 
     /// Ends all retries.
@@ -122,16 +129,16 @@ impl Calls {
     }
 }
 
+/// The failure of a call, which names the missing permission if there is one.
+pub(crate) fn denied(error: &Error, permission: &str, prefix: &[u8]) -> Failure {
+    let is_denied = Denial::of(error) == Some(Denial::NoPermission);
+    let lack = || format!("the user needs {permission} on the prefix '{}'", printable(prefix));
+    failure::request(error).with_cause(is_denied.then(lack))
+}
+
 /// The cheapest read that needs only the permission for `prefix`.
 fn count(prefix: &[u8]) -> Get {
     Get::key(if prefix.is_empty() { vec![0] } else { prefix.to_vec() }).count_only()
-}
-
-/// The refusal by a rate limit ends with the time to wait. That by a quota begins in the same way.
-fn is_throttled(error: &Error) -> bool {
-    let plain = RpcError::RequestTooManyRequests;
-    let reason = error.rpc().and_then(|error| error.message().strip_prefix(plain.message()));
-    reason.is_some_and(|reason| reason.is_empty() || reason.ends_with("ms"))
 }
 
 fn is_transient(error: &Error) -> bool {

@@ -1,13 +1,13 @@
-//! Transfers of keys into a cluster: the planner and the writer of the `kv` commands.
+//! Transfers of keys into a cluster: the sources, the planner and the writer of the `kv` commands.
 //!
 //! ```text
-//!   a cluster ─┐ source.rs            plan.rs             writer.rs
-//!              ├─► sorted keys ─► compare with the ─► transactions that compare
-//!   a file ────┘                  destination         mod revisions
-//!                                      └──── report.rs ────┘
+//!   a cluster or a file ── source.rs ─┐        plan.rs           checks.rs, writer.rs
+//!                                     ├─► compare the sorted ─► transactions that
+//!   changes.rs ─┬───────── revert.rs ─┘   keys with the         compare mod revisions
+//!   the history └─► log.rs                destination
+//!                                                └──── report.rs ────┘
 //!
-//!   deletion.rs  the revision for --before-delete     spool.rs  temporary files, and their sorting
-//!   calls.rs     retries
+//!   calls.rs  retries     revisions.rs  sets of revisions     spool.rs  temporary files, sorting
 //! ```
 //!
 //! Invariants
@@ -15,12 +15,18 @@
 //! - A write happens only if its key is unchanged since the command first read the destination.
 //!   So every transaction can be repeated.
 //! - A plan changes no key that has a lease, and creates no key of a lock or an election.
-//! - Memory does not grow with the number of keys, except by one ID per lease with `--leases`.
+//! - An undo has only revisions that a response has confirmed as the run's own.
+//! - Memory does not grow with the number of keys, except by one ID per lease with `--leases`, and
+//!   by the largest revision that is read from etcd's history.
 
 pub(crate) mod calls;
-pub(crate) mod deletion;
+pub(crate) mod changes;
+pub(crate) mod checks;
+pub(crate) mod log;
 pub(crate) mod plan;
 pub(crate) mod report;
+pub(crate) mod revert;
+pub(crate) mod revisions;
 pub(crate) mod source;
 mod spool;
 pub(crate) mod writer;
@@ -51,6 +57,12 @@ pub(crate) struct Entry {
     /// The lines of a difference, or the reason why the key is not written.
     #[prost(string, repeated, tag = "8")]
     pub(crate) notes: Vec<String>,
+    /// In a revert, another revision that is known to have changed the key since; otherwise 0.
+    #[prost(int64, tag = "9")]
+    pub(crate) changed_at: i64,
+    /// In a revert, whether the key had a lease before and after each reverted change.
+    #[prost(bool, tag = "10")]
+    pub(crate) is_leased: bool,
 }
 
 /// What a step does with its key.
@@ -64,11 +76,13 @@ pub(crate) enum Action {
     Keep = 3,
     /// A lease or a lock is involved.
     Skip = 4,
+    /// The key has changed since the reverted revisions.
+    Conflict = 5,
 }
 
 /// A number of keys for each [`Action`].
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Counts([u64; 5]);
+pub(crate) struct Counts([u64; 6]);
 
 impl Counts {
     pub(crate) fn of(&self, action: Action) -> u64 {
@@ -82,4 +96,18 @@ impl Counts {
     pub(crate) fn writes(&self) -> u64 {
         self.of(Action::Create) + self.of(Action::Overwrite) + self.of(Action::Delete)
     }
+}
+
+/// Shortens `prefix` to what it shares with `key`.
+fn keep_common(prefix: &mut Vec<u8>, key: &[u8]) {
+    prefix.truncate(prefix.iter().zip(key).take_while(|(one, other)| one == other).count());
+}
+
+/// The part up to and including the last slash.
+pub(crate) fn directory(key: &[u8]) -> &[u8] {
+    &key[..key.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1)]
+}
+
+pub(crate) fn ends_in_separator(prefix: &[u8]) -> bool {
+    prefix.last().is_some_and(u8::is_ascii_punctuation)
 }

@@ -15,17 +15,24 @@ use super::report::{Preview, difference};
 use super::source::{PAGE_KEYS_MAX, Source, remaining_ttl};
 use super::spool::Spool;
 use super::writer::BatchSize;
-use super::{Action, Counts, Entry};
+use super::{Action, Counts, Entry, ends_in_separator};
 use crate::failure;
 use crate::pages::Pages;
 use crate::print::printable;
 
+/// The revisions, the version and the lease of a stored key, and its place in a page.
+const RECORD_OVERHEAD_BYTES: u64 = 64;
+const PAGE_BYTES: u64 = 4096;
+
 /// What the flags allow beyond creating keys.
 #[derive(Debug, Clone, Copy)]
+#[allow(clippy::struct_excessive_bools, reason = "one for each flag")]
 pub(crate) struct Options {
     pub(crate) overwrites: bool,
     pub(crate) deletes: bool,
     pub(crate) has_leases: bool,
+    /// Whether the source is from [`super::revert`].
+    pub(crate) reverts: bool,
 }
 
 /// Where the keys go.
@@ -39,14 +46,6 @@ pub(crate) struct Target<'a> {
     pub(crate) is_source: Option<bool>,
 }
 
-impl Target<'_> {
-    /// The prefix of all keys that may change.
-    pub(crate) fn prefix(&self, source: &Source) -> Vec<u8> {
-        let (replaced, common) = source.prefix();
-        [self.new_prefix.unwrap_or(replaced), common].concat()
-    }
-}
-
 #[derive(Default)]
 pub(crate) struct Plan {
     /// By key. Equal keys have none.
@@ -57,6 +56,9 @@ pub(crate) struct Plan {
     pub(super) leased: u64,
     /// Whether all writes fit into one transaction.
     pub(super) size: BatchSize,
+    /// The first and the last key that is written.
+    pub(super) written_keys: Option<(Bytes, Bytes)>,
+    pub(super) stored_bytes: u64,
 }
 
 pub(crate) async fn plan(
@@ -65,13 +67,18 @@ pub(crate) async fn plan(
     options: Options,
     preview: Preview,
 ) -> Result<Plan, Failure> {
-    let prefix = target.prefix(source);
+    let prefix = source.renamed_prefix(target.new_prefix);
     let replaced_bytes = source.prefix().0.len();
     let renames = target.new_prefix.is_some_and(|new| new != source.prefix().0);
     let mut progress = Progress::on_terminal("compare", Unit::Of("keys"), source.count);
+    let next_byte =
+        source.common_prefix().get(replaced_bytes).filter(|it| it.is_ascii_punctuation());
+    let meant_prefix = next_byte
+        .filter(|_| options.deletes && !prefix.is_empty() && !ends_in_separator(&prefix))
+        .map_or_default(|separator| [&prefix[..], &[*separator]].concat());
     let mut existing = Existing::new(target, prefix);
-    let mut planner =
-        Planner { target, options, preview, plan: Plan::default(), renames, ttls: HashMap::new() };
+    let (plan, ttls) = (Plan::default(), HashMap::new());
+    let mut planner = Planner { target, options, preview, plan, renames, meant_prefix, ttls };
     let (mut keys, mut previous) = (source.keys.sorted()?, (Bytes::new(), 0));
     while let Some(mut entry) = keys.next()? {
         if entry.key == previous.0 {
@@ -91,7 +98,11 @@ pub(crate) async fn plan(
             planner.add_surplus(kv)?;
         }
         let current = existing.next_if(|key| key == &entry.key[..]).await?;
-        planner.add(entry, was_queued, current).await?;
+        if options.reverts {
+            planner.add_reverted(entry, current).await?;
+        } else {
+            planner.add(entry, was_queued, current).await?;
+        }
         progress.add(1);
     }
     while options.deletes
@@ -109,6 +120,8 @@ struct Planner<'a> {
     plan: Plan,
     /// Whether the keys get other names than they have in the source.
     renames: bool,
+    /// The prefix with its missing separator, if all keys of the source continue with that.
+    meant_prefix: Vec<u8>,
     /// Of leases in the destination; 0 for one that has ended.
     ttls: HashMap<i64, i64>,
 }
@@ -121,9 +134,7 @@ impl Planner<'_> {
         was_queued: bool,
         current: Option<KeyValue>,
     ) -> Result<(), Failure> {
-        let is_equal =
-            |kv: &KeyValue| kv.value == entry.value && (kv.lease == 0) == (entry.lease == 0);
-        if current.as_ref().is_some_and(is_equal) {
+        if current.as_ref().is_some_and(|kv| is_equal(kv, &entry)) {
             self.plan.equal += 1;
             return Ok(());
         }
@@ -144,17 +155,62 @@ impl Planner<'_> {
             return self.skip(entry.key, "has a lease only in the source");
         }
         let action = if self.options.overwrites { Action::Overwrite } else { Action::Keep };
-        if self.preview.has_differences(self.plan.counts.of(action)) {
-            entry.notes = difference(&current, &entry.value);
+        if self.preview.lists(action, self.plan.counts.of(action)) {
+            entry.notes =
+                difference(&current.key, Some(&current.value), &entry.value, self.preview);
         }
         entry.mod_revision = self.guard(&current);
         self.push(action, entry)
+    }
+
+    /// A key that is to become what it was. One that is so already is equal, so that an
+    /// interrupted revert can be repeated.
+    async fn add_reverted(
+        &mut self,
+        entry: Entry,
+        current: Option<KeyValue>,
+    ) -> Result<(), Failure> {
+        let was_absent = entry.action() == Action::Delete;
+        if current.as_ref().map_or(was_absent, |kv| !was_absent && is_equal(kv, &entry)) {
+            self.plan.equal += 1;
+            return Ok(());
+        }
+        let revision = current.as_ref().map_or(0, |kv| kv.mod_revision);
+        if entry.changed_at == 0 && revision == entry.mod_revision {
+            return match current {
+                Some(kv) if was_absent => self.add_surplus(kv),
+                current => self.add(Entry { mod_revision: 0, ..entry }, false, current).await,
+            };
+        }
+        if entry.is_leased && !self.options.has_leases {
+            return self.skip(entry.key, "had a lease");
+        }
+        let changed_at = if revision == entry.mod_revision {
+            entry.changed_at
+        } else {
+            revision.max(entry.changed_at)
+        };
+        let reason = match changed_at {
+            0 => "has been deleted since".to_owned(),
+            revision => format!("was also changed by revision {revision}"),
+        };
+        self.push(
+            Action::Conflict,
+            Entry { key: entry.key, notes: vec![reason], ..Entry::default() },
+        )
     }
 
     /// A key that the source lacks.
     fn add_surplus(&mut self, kv: KeyValue) -> Result<(), Failure> {
         if kv.lease != 0 {
             return self.skip(kv.key, "has a lease");
+        }
+        if !kv.key.starts_with(&self.meant_prefix) {
+            let (key, meant) = (printable(&kv.key), printable(&self.meant_prefix));
+            return Err(Failure::bad_args(format!(
+                "the source has only keys for '{meant}', but --delete would also delete {key}. To keep \
+                 that key, add the separator to the prefix; to delete it, use `etcdctl del`"
+            )));
         }
         let mod_revision = self.guard(&kv);
         self.push(Action::Delete, Entry { key: kv.key, mod_revision, ..Entry::default() })
@@ -206,11 +262,27 @@ impl Planner<'_> {
         step.set_action(action);
         self.plan.counts.add(action);
         match action {
-            Action::Create | Action::Overwrite | Action::Delete => self.plan.size.add(&step),
-            Action::Keep | Action::Skip => step.value.clear(),
+            Action::Create | Action::Overwrite | Action::Delete => {
+                self.plan.size.add(&step);
+                self.plan.stored_bytes +=
+                    if action == Action::Delete { 0 } else { stored_bytes(&step) };
+                let first = || (step.key.clone(), Bytes::new());
+                self.plan.written_keys.get_or_insert_with(first).1 = step.key.clone();
+            }
+            Action::Keep | Action::Skip | Action::Conflict => step.value.clear(),
         }
         self.plan.steps.push(&step)
     }
+}
+
+fn is_equal(kv: &KeyValue, entry: &Entry) -> bool {
+    kv.value == entry.value && (kv.lease == 0) == (entry.lease == 0)
+}
+
+/// An estimate of the space that a put takes in a database file without compression.
+fn stored_bytes(step: &Entry) -> u64 {
+    let record = (step.key.len() + step.value.len()) as u64 + RECORD_OVERHEAD_BYTES;
+    PAGE_BYTES.checked_div(PAGE_BYTES / record).unwrap_or(record.next_multiple_of(PAGE_BYTES))
 }
 
 /// The keys of the destination, as of the target's first response.

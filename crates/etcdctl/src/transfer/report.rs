@@ -1,8 +1,9 @@
 //! The preview and the result of a transfer, as text and as JSON.
 
-use retcd_api::mvccpb::KeyValue;
+use retcd_api::retcdpb::{Stamp, stamp::Kind};
 use retcd_command_line::{Failure, is_terminal, window};
 use retcd_go_format::json;
+use retcd_go_format::time::DateTime;
 use retcd_values::{Options, Readable, may_hold_secret};
 
 use super::plan::Plan;
@@ -19,12 +20,13 @@ const DIFFERENCE_LINES_MAX: usize = 6;
 const DIFFERENCE_COLUMNS_MAX: usize = 200;
 
 /// Each action with its mark, its style and its name in JSON.
-const ACTIONS: [(Action, char, Style, &str); 5] = [
+const ACTIONS: [(Action, char, Style, &str); 6] = [
     (Action::Create, '+', Style::Added, "create"),
     (Action::Overwrite, '~', Style::Changed, "overwrite"),
     (Action::Delete, '-', Style::Removed, "delete"),
     (Action::Keep, '=', Style::Plain, "keep"),
     (Action::Skip, '!', Style::Remark, "skip"),
+    (Action::Conflict, '!', Style::Critical, "conflict"),
 ];
 
 /// How much of a plan is shown.
@@ -32,31 +34,59 @@ const ACTIONS: [(Action, char, Style, &str); 5] = [
 pub(crate) enum Preview {
     Short,
     Full,
-    Json,
+    /// Only the keys, without their differences.
+    Keys,
 }
 
 impl Preview {
-    /// Whether a key is listed as text after so many with the same action.
-    pub(super) fn has_differences(self, earlier_keys: u64) -> bool {
-        self == Preview::Full || self == Preview::Short && earlier_keys < SHORT_PREVIEW_KEYS
+    /// Whether a key is listed with its differences after so many with the same action.
+    pub(super) fn lists(self, action: Action, earlier_keys: u64) -> bool {
+        match self {
+            Preview::Short => earlier_keys < SHORT_PREVIEW_KEYS || action == Action::Conflict,
+            Preview::Full => true,
+            Preview::Keys => false,
+        }
     }
 }
 
-/// What a new value changes, in a few lines without secrets.
-pub(super) fn difference(current: &KeyValue, new: &[u8]) -> Vec<String> {
-    let (old, new) = (Readable::new(&current.value), Readable::new(new));
-    if [&old, &new].iter().any(|value| may_hold_secret(&current.key, value)) {
+/// What a new value changes, without secrets. A short preview gets only a few lines.
+pub(crate) fn difference(
+    key: &[u8],
+    old: Option<&[u8]>,
+    new: &[u8],
+    preview: Preview,
+) -> Vec<String> {
+    let (old, new) = (old.map(Readable::new), Readable::new(new));
+    if old.iter().chain([&new]).any(|value| may_hold_secret(key, value)) {
         return vec!["(hidden: this may be a secret)".to_owned()];
     }
-    let mut lines = new.changes(Some(&old), Options { hides_secrets: true, ..Options::default() });
-    if lines.len() > DIFFERENCE_LINES_MAX {
-        let more = lines.drain(DIFFERENCE_LINES_MAX - 1..).count();
-        lines.push(format!("… {more} more lines"));
-    }
-    for line in &mut lines {
-        cut(line, DIFFERENCE_COLUMNS_MAX);
+    let mut lines =
+        new.changes(old.as_ref(), Options { hides_secrets: true, ..Options::default() });
+    if preview == Preview::Short {
+        if lines.len() > DIFFERENCE_LINES_MAX {
+            let more = lines.drain(DIFFERENCE_LINES_MAX - 1..).count();
+            lines.push(format!("… {more} more lines; --dry-run shows all"));
+        }
+        for line in &mut lines {
+            cut(line, DIFFERENCE_COLUMNS_MAX);
+        }
     }
     lines
+}
+
+/// Empty if the author is unknown.
+pub(crate) fn author(stamp: &Stamp) -> String {
+    match stamp.kind() {
+        Kind::LeaseExpiry => "(expiry)".to_owned(),
+        Kind::Unknown | Kind::User | Kind::Certificate | Kind::Address => {
+            printable(stamp.name.as_bytes())
+        }
+    }
+}
+
+/// Rounded down to a second, so that as `--to-time` it selects the state before the change.
+pub(crate) fn time(time_ms: i64) -> String {
+    format!("{}Z", DateTime::from_unix((time_ms - 1).div_euclid(1000)))
 }
 
 /// Prints a sentence, wrapped on a terminal.
@@ -72,28 +102,38 @@ pub(crate) fn print_plan(plan: &Plan, preview: Preview) -> Result<(), Failure> {
     let mut omitted = 0;
     while let Some(step) = steps.next()? {
         let (action, mark, style, _) = ACTIONS[step.action() as usize];
-        if !preview.has_differences(seen.of(action)) {
+        if !preview.lists(action, seen.of(action)) {
             omitted += 1;
             continue;
         }
         seen.add(action);
         let (remark, details) = match action {
             Action::Skip => (format!("skipped: {}", step.notes.concat()), &[][..]),
+            Action::Conflict => (step.notes.concat(), &[][..]),
             Action::Keep => ("kept: differs".to_owned(), &step.notes[..]),
             Action::Create if step.lease != 0 => ("with a lease".to_owned(), &[][..]),
             Action::Create | Action::Overwrite | Action::Delete => (String::new(), &step.notes[..]),
         };
-        out.write(line(style, &format!("{mark} {}", printable(&step.key)), &remark))?;
-        details
-            .iter()
-            .try_for_each(|text| out.write(line(Style::Plain, &format!("    {text}"), "")))?;
+        let is_cut = preview == Preview::Short;
+        out.write(line(style, &format!("{mark} {}", printable(&step.key)), &remark, is_cut))?;
+        for text in details {
+            out.write(line(Style::Plain, &format!("    {text}"), "", is_cut))?;
+        }
     }
     if omitted > 0 {
-        out.write(line(Style::Remark, &format!("… {omitted} more; --dry-run lists all"), ""))?;
+        out.write(line(
+            Style::Remark,
+            &format!("… {omitted} more; --dry-run lists all"),
+            "",
+            true,
+        ))?;
     }
     out.flush()?;
     let (kept, skipped) = (plan.counts.of(Action::Keep), plan.counts.of(Action::Skip));
-    let different = if kept > 0 { format!(" {kept} different,") } else { String::new() };
+    let unless_zero =
+        |count, what| if count > 0 { format!(" {count} {what},") } else { String::new() };
+    let different = unless_zero(kept, "different")
+        + &unless_zero(plan.counts.of(Action::Conflict), "changed since");
     say(&format!("{}, {} equal,{different} {skipped} skipped.", writes(&plan.counts), plan.equal))?;
     if kept > 0 {
         say("Keys with different values are kept; --overwrite replaces them.")?;
@@ -110,7 +150,12 @@ pub(crate) fn print_plan(plan: &Plan, preview: Preview) -> Result<(), Failure> {
 pub(crate) fn print_conflicts(outcome: &Outcome) -> Result<(), Failure> {
     let (mut out, mut conflicts) = (Batched::default(), outcome.conflicts.entries());
     while let Some(Entry { key, notes, .. }) = conflicts.next()? {
-        out.write(line(Style::Critical, &format!("! {}", printable(&key)), &notes.concat()))?;
+        out.write(line(
+            Style::Critical,
+            &format!("! {}", printable(&key)),
+            &notes.concat(),
+            false,
+        ))?;
     }
     out.flush()
 }
@@ -121,11 +166,11 @@ pub(crate) fn writes(counts: &Counts) -> String {
     format!("{new} new, {overwritten} overwritten, {deleted} deleted")
 }
 
-/// On a terminal the text is cut, so that the remark fits.
-fn line(style: Style, text: &str, remark: &str) -> String {
+/// With `is_cut`, a terminal gets only so much of the text that the remark fits.
+fn line(style: Style, text: &str, remark: &str, is_cut: bool) -> String {
     let remark = if remark.is_empty() { String::new() } else { format!("  ({remark})") };
     let mut line = Line::new(style, &text.replace('\t', " "));
-    if is_terminal() {
+    if is_cut && is_terminal() {
         line.cut(window::size().0.saturating_sub(remark.len()).max(20));
     }
     line.and(Line::new(Style::Remark, &remark)).render(color::is_enabled()) + "\n"
@@ -158,24 +203,48 @@ pub(crate) fn print_json(
     });
     let mut out = Batched::default();
     out.write(summary.strip_suffix('}').unwrap_or(&summary))?;
-    write_steps(&mut out, "conflicts", &outcome.conflicts)?;
-    write_steps(&mut out, "keys", &plan.steps)?;
-    out.write("}\n")?;
+    out.write(",\"conflicts\":[")?;
+    let mut separator = "";
+    write_steps(&mut out, &mut separator, &plan.steps, Some(Action::Conflict))?;
+    write_steps(&mut out, &mut separator, &outcome.conflicts, None)?;
+    out.write("],\"keys\":[")?;
+    write_steps(&mut out, &mut "", &plan.steps, None)?;
+    out.write("]}\n")?;
     out.flush()
 }
 
-fn write_steps(out: &mut Batched, name: &str, steps: &Spool) -> Result<(), Failure> {
-    out.write(format!(",\"{name}\":["))?;
-    let (mut steps, mut separator) = (steps.entries(), "");
+fn write_steps(
+    out: &mut Batched,
+    separator: &mut &str,
+    steps: &Spool,
+    only: Option<Action>,
+) -> Result<(), Failure> {
+    let mut steps = steps.entries();
     while let Some(step) = steps.next()? {
-        let mut text =
-            format!("{separator}{{\"action\":\"{}\",", ACTIONS[step.action() as usize].3);
-        retcd_key_file::push_field(&mut text, "key", &step.key);
-        if let [reason] = &step.notes[..] {
-            text.extend([",\"reason\":", &json::text(reason)]);
+        if only.is_none_or(|action| action == step.action()) {
+            out.write(std::mem::replace(separator, ","))?;
+            out.write(key_json(step.action(), &step.key, &step.notes))?;
         }
-        out.write(text + "}")?;
-        separator = ",";
     }
-    out.write("]")
+    Ok(())
+}
+
+/// `notes` are the reason if the key is skipped or a conflict, and otherwise the differences.
+pub(crate) fn key_json(action: Action, key: &[u8], notes: &[String]) -> String {
+    let mut text = format!("{{\"action\":\"{}\",", ACTIONS[action as usize].3);
+    retcd_key_file::push_field(&mut text, "key", key);
+    if matches!(action, Action::Skip | Action::Conflict) {
+        text.extend([",\"reason\":", &json::text(&notes.concat())]);
+    } else if !notes.is_empty() {
+        text.extend([",\"changes\":", &json::array(notes.iter().map(|line| json::text(line)))]);
+    }
+    text + "}"
+}
+
+/// The key with the mark of its action, and the lines of its difference.
+pub(crate) fn key_text(action: Action, key: &[u8], notes: &[String]) -> String {
+    let (_, mark, style, _) = ACTIONS[action as usize];
+    let details =
+        notes.iter().map(|text| line(Style::Plain, &format!("        {text}"), "", false));
+    line(style, &format!("    {mark} {}", printable(key)), "", false) + &details.collect::<String>()
 }

@@ -10,9 +10,9 @@ use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Exit, Failure};
 use retcd_key_file::{Header, Record, is_queued};
 
-use super::Entry;
 use super::calls::Calls;
 use super::spool::Sorter;
+use super::{Entry, keep_common};
 use crate::diagnosis::Denial;
 use crate::pages::Pages;
 
@@ -27,7 +27,6 @@ pub(crate) struct Source {
     /// Present if the keys are all that its prefix had.
     pub(crate) header: Option<Header>,
     pub(crate) cluster: Option<u64>,
-    /// The longest prefix of all keys.
     common_prefix: Option<Vec<u8>>,
 }
 
@@ -53,19 +52,33 @@ impl Source {
 
     pub(crate) fn push(&mut self, record: Record, line: u64) -> Result<(), Failure> {
         let Record { key, value, lease, ttl } = record;
-        let common = self.common_prefix.get_or_insert_with(|| key.to_vec());
+        self.push_entry(Entry { key, value, lease, ttl, line, ..Entry::default() })
+    }
+
+    pub(super) fn push_entry(&mut self, entry: Entry) -> Result<(), Failure> {
         // The prefix becomes an argument of a printed command, which cannot contain a zero.
-        let shared = common.iter().zip(&key[..]).take_while(|(a, b)| a == b && **a != 0).count();
-        common.truncate(shared);
+        let first = || entry.key.iter().copied().take_while(|byte| *byte != 0).collect();
+        keep_common(self.common_prefix.get_or_insert_with(first), &entry.key);
         self.count += 1;
-        self.keys.push(Entry { key, value, lease, ttl, line, ..Entry::default() })
+        self.keys.push(entry)
+    }
+
+    /// The longest prefix of all keys.
+    pub(crate) fn common_prefix(&self) -> &[u8] {
+        self.common_prefix.as_deref().unwrap_or_default()
+    }
+
+    /// The prefix of all keys that may change in the destination.
+    pub(crate) fn renamed_prefix(&self, new_prefix: Option<&[u8]>) -> Vec<u8> {
+        let (replaced, common) = self.prefix();
+        [new_prefix.unwrap_or(replaced), common].concat()
     }
 
     /// The prefix that `--dest-prefix` replaces, and what all keys have in common after it.
     pub(crate) fn prefix(&self) -> (&[u8], &[u8]) {
         match &self.header {
             Some(header) => (&header.prefix, &[]),
-            None => (&[], self.common_prefix.as_deref().unwrap_or_default()),
+            None => (&[], self.common_prefix()),
         }
     }
 }
@@ -75,8 +88,8 @@ pub(crate) struct Scan<'a> {
     calls: &'a Calls,
     pages: Pages,
     needs_ttls: bool,
-    pub(crate) progress: Progress,
-    count: u64,
+    progress: Progress,
+    pub(crate) count: u64,
 }
 
 impl<'a> Scan<'a> {

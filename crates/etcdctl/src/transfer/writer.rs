@@ -1,11 +1,12 @@
 //! The writer: applies steps in transactions that compare the mod revision of each key.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;
+use std::collections::{HashMap, HashSet};
 use std::pin::pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use retcd_api::etcdserverpb::{ResponseHeader, TxnRequest};
@@ -15,11 +16,10 @@ use retcd_command_line::progress::{Progress, Unit};
 
 use super::calls::Calls;
 use super::plan::Plan;
+use super::revisions::Revisions;
 use super::spool::{Entries, Spool};
 use super::{Action, Counts, Entry};
-use crate::diagnosis::Denial;
 use crate::failure;
-use crate::print::printable;
 
 /// Enough to hide a round trip, and few enough to leave the cluster to its applications.
 const CONCURRENT_TRANSACTIONS: usize = 8;
@@ -63,6 +63,11 @@ pub(crate) struct Outcome {
     pub(crate) conflict_count: u64,
     /// Has the revision of the last write.
     pub(crate) header: Option<ResponseHeader>,
+    /// Of the transactions whose response has arrived.
+    pub(crate) revisions: Revisions,
+    /// Transactions that may have been applied, although no response says so. Another client may
+    /// have made the same change, so their revisions are unknown.
+    pub(crate) in_doubt: u64,
 }
 
 impl Outcome {
@@ -77,22 +82,9 @@ pub(crate) struct Writer<'a> {
     size_max: Cell<BatchSize>,
     /// Whether a key could not be written. It may be the successor of a key that is to be deleted.
     has_refusal: Cell<bool>,
+    /// Keys that are known to have changed, although no comparison can tell.
+    pub(crate) changed: HashSet<Bytes>,
     pub(crate) outcome: RefCell<Outcome>,
-}
-
-/// Fails unless the user may write all keys under the prefix. Writes nothing: members check the
-/// permissions of both branches.
-pub(crate) async fn check_permission(calls: &Calls, prefix: &[u8]) -> Result<(), Failure> {
-    let probe = Txn::new().otherwise().delete_range(Delete::prefix(prefix.to_vec())).into_request();
-    let reply = calls.retry(async |client| client.txn(probe.clone()).await).await;
-    reply.map(drop).map_err(|error| denied(&error, "readwrite", prefix))
-}
-
-/// The failure of a call, which names the missing permission if there is one.
-pub(crate) fn denied(error: &Error, permission: &str, prefix: &[u8]) -> Failure {
-    let is_denied = Denial::of(error) == Some(Denial::NoPermission);
-    let lack = || format!("the user needs {permission} on the prefix '{}'", printable(prefix));
-    failure::request(error).with_cause(is_denied.then(lack))
 }
 
 impl<'a> Writer<'a> {
@@ -101,6 +93,7 @@ impl<'a> Writer<'a> {
             calls,
             size_max: Cell::new(BatchSize::MAX),
             has_refusal: Cell::new(false),
+            changed: HashSet::new(),
             outcome: RefCell::default(),
         }
     }
@@ -163,6 +156,9 @@ impl<'a> Writer<'a> {
 
     /// Writes the steps whose keys are unchanged, in one transaction if possible.
     pub(crate) async fn write(&self, mut batch: Vec<Entry>) -> Result<(), Failure> {
+        for step in batch.extract_if(.., |step| self.changed.contains(&step.key)) {
+            self.add_conflict(&step, CHANGED)?;
+        }
         // A member with lower limits makes the batch split.
         batch.sort_by_key(|step| step.action() == Action::Delete);
         let mut pending = vec![batch];
@@ -171,9 +167,9 @@ impl<'a> Writer<'a> {
                 for step in batch.extract_if(.., |step| step.action() == Action::Delete) {
                     self.add_conflict(&step, "is not deleted, because a write was refused")?;
                 }
-                if batch.is_empty() {
-                    continue;
-                }
+            }
+            if batch.is_empty() {
+                continue;
             }
             let (request, mut is_in_doubt) = (transaction(&batch), false);
             let reply = self.calls.retry(async |client| {
@@ -181,15 +177,22 @@ impl<'a> Writer<'a> {
                 is_in_doubt |= reply.as_ref().is_err_and(Error::may_have_happened);
                 reply.and_then(|reply| self.calls.check_cluster(reply.header).map(|()| reply))
             });
-            match reply.await {
+            // A second signal drops this future.
+            self.outcome.borrow_mut().in_doubt += 1;
+            let reply = reply.await;
+            if !is_in_doubt || reply.as_ref().is_ok_and(|reply| reply.succeeded) {
+                self.outcome.borrow_mut().in_doubt -= 1;
+            }
+            match reply {
                 Ok(reply) if reply.succeeded => {
+                    let revision = reply.header.map_or(0, |header| header.revision);
+                    self.outcome.borrow_mut().revisions.add(revision..=revision);
                     for step in &batch {
                         self.add_written(step, reply.header);
                     }
                 }
                 Ok(_) => {
-                    let unchanged = self.settle_changed(batch, is_in_doubt).await?;
-                    pending.extend((!unchanged.is_empty()).then_some(unchanged));
+                    pending.push(self.settle_changed(batch, is_in_doubt).await?);
                 }
                 Err(error) => {
                     let reason =
@@ -281,7 +284,12 @@ impl<'a> Writer<'a> {
         let mut outcome = self.outcome.borrow_mut();
         outcome.conflict_count += 1;
         let (key, notes) = (step.key.clone(), vec![reason.to_owned()]);
-        outcome.conflicts.push(&Entry { key, notes, action: step.action, ..Entry::default() })
+        outcome.conflicts.push(&Entry {
+            key,
+            notes,
+            action: Action::Conflict.into(),
+            ..Entry::default()
+        })
     }
 }
 
@@ -298,7 +306,9 @@ fn transaction(batch: &[Entry]) -> TxnRequest {
             Action::Overwrite if step.lease != 0 => txn.put(put.ignore_lease()),
             Action::Overwrite => txn.put(put),
             Action::Delete => txn.delete_range(Delete::key(step.key.clone())),
-            Action::Keep | Action::Skip => unreachable!("a batch has only writes"),
+            Action::Keep | Action::Skip | Action::Conflict => {
+                unreachable!("a batch has only writes")
+            }
         }
     };
     batch.iter().fold(Txn::new(), add).into_request()

@@ -6,9 +6,9 @@ use retcd_backup::plan::{Bracket, Location};
 use retcd_backup::restore::{self, Deleted, Moment, Restored, Work};
 use retcd_backup::writer::{LAG_MAX, epoch_ms};
 use retcd_backup::{Error, HistoryName, Keys, Manifest, Shortfall, Store, format_time, is_running};
+use retcd_command_line::moment::{TO_REVISION, TO_TIME, time_ms};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::NewCluster;
-use retcd_go_format::{duration, time};
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
 use super::restore::{
@@ -16,15 +16,6 @@ use super::restore::{
     cluster_at, complete,
 };
 use crate::{keys, log, progress};
-
-pub(super) const TO_REVISION: Flag =
-    Flag::int_of("to-revision", "0", "revision to restore (default: the newest)");
-
-pub(super) const TO_TIME: Flag = Flag::text(
-    "to-time",
-    "",
-    "point in time to restore: 2026-01-31T12:00:00Z, or 10m for ten minutes ago",
-);
 
 /// How often `--before-delete` checks whether the backup has reached the present.
 const POLL: Duration = Duration::from_secs(2);
@@ -293,14 +284,7 @@ pub(super) fn moment(invocation: &Invocation, deleted: Option<Deleted>) -> Resul
     let flags = &invocation.flags;
     let given: Vec<Moment> = [
         (flags.is_changed("to-revision")).then(|| Ok(Moment::Revision(flags.int("to-revision")))),
-        (flags.is_changed("to-time")).then(|| {
-            let text = flags.text("to-time");
-            parse_time(text, SystemTime::now()).map(Moment::Time).ok_or_else(|| {
-                Failure::bad_args(format!(
-                    "--to-time {text:?} is neither a time such as 2026-01-31T12:00:00Z nor a duration such as 10m"
-                ))
-            })
-        }),
+        (flags.is_changed("to-time")).then(|| time_ms(flags, &TO_TIME).map(Moment::Time)),
         deleted.map(|deleted| Ok(Moment::BeforeDelete(deleted))),
     ]
     .into_iter()
@@ -312,40 +296,5 @@ pub(super) fn moment(invocation: &Invocation, deleted: Option<Deleted>) -> Resul
         _ => Err(Failure::bad_args(
             "only one of --to-revision, --to-time and --before-delete can be given",
         )),
-    }
-}
-
-/// Milliseconds since 1970. A time without a zone is in UTC; a duration counts back from now.
-fn parse_time(text: &str, now: SystemTime) -> Option<i64> {
-    let text = text.trim();
-    let time = if let Ok(ago) = duration::parse(text) {
-        now.checked_sub(ago)?
-    } else {
-        let text = text.replacen(' ', "T", 1).to_uppercase();
-        time::parse_rfc3339(&text).or_else(|| time::parse_rfc3339(&format!("{text}Z")))?
-    };
-    let since: Duration = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
-    i64::try_from(since.as_millis()).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_moment_is_a_time_or_a_duration() {
-        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
-        let parse = |text| parse_time(text, now);
-        assert_eq!(parse("10m"), Some(999_400_000));
-        for text in [
-            "1970-01-02T00:00:00Z",
-            "1970-01-02 00:00:00",
-            " 1970-01-02t00:00:00z ",
-            "1970-01-02T01:00:00+01:00",
-        ] {
-            assert_eq!(parse(text), Some(86_400_000), "{text}");
-        }
-        assert_eq!(parse("1970-01-02T00:00:00.25Z"), Some(86_400_250));
-        assert_eq!((parse("yesterday"), parse("")), (None, None));
     }
 }

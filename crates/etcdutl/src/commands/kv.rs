@@ -9,6 +9,7 @@ use retcd_api::prefix_end;
 use retcd_backup::plan::Location;
 use retcd_backup::restore::{Deleted, Moment, Work};
 use retcd_backup::{Store, format_time};
+use retcd_command_line::moment::{TO_REVISION, TO_TIME};
 use retcd_command_line::progress::{Progress, Ticker, Unit};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, write_out};
 use retcd_key_file::{Encoder, Header, Record};
@@ -17,7 +18,7 @@ use retcd_state_machine::{Config, ReadError, Reader, Rejection, StateMachine};
 use retcd_storage::encryption::Keys;
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
-use super::backup_restore::{self, TO_REVISION, TO_TIME};
+use super::backup_restore;
 use super::restore::{ACCEPT_LOSS, SKIP_HASH_CHECK, check_hash};
 use crate::file::LockedDatabase;
 use crate::print::Format;
@@ -38,7 +39,7 @@ const EXPORT: Command = Command {
     short: "Writes the keys under a prefix as JSON lines",
     long: "Writes the keys under a prefix to stdout, as JSON lines for `etcdctl kv import`. \
            A backup is restored into $TMPDIR for this, which needs space for the whole database.\n\n\
-           --before-delete selects the last deletion of a key without a lease under the prefix. \
+           --before-delete selects the deletion of keys without a lease under the prefix, and refuses if there are several. \
            If a key follows it, it selects the last deletion of that key. \
            It waits until the backup has reached the present, and refuses one that has stopped.",
     flags: &[
@@ -48,7 +49,7 @@ const EXPORT: Command = Command {
         CLUSTER,
         TO_REVISION,
         TO_TIME,
-        Flag::bool("before-delete", "use the revision before the last deletion under the prefix"),
+        Flag::bool("before-delete", "use the revision before the only deletion under the prefix"),
         ACCEPT_LOSS,
         SKIP_HASH_CHECK,
     ],
@@ -69,6 +70,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if matches!(moment, Moment::Revision(..=0)) {
         return Err(Failure::bad_args("--to-revision must be positive"));
     }
+    retcd_command_line::reserve_terminal_for_data();
     let path = Path::new(invocation.flags.text("from"));
     if path.is_file() {
         export_snapshot(invocation, path, prefix, &moment)
@@ -159,15 +161,15 @@ fn export(reader: &Reader, header: &Header) -> Result<(), Failure> {
     for chunk in reader.range_stream(&request, CHUNK_BYTES, 4 * CHUNK_BYTES).map_err(failure)? {
         let page = RangeResponse::decode(&chunk.map_err(failure)?.response.body[..]);
         let kvs = page.map_err(|error| Failure::error(&error))?.kvs;
+        if kvs.is_empty() && encoder.count() == 0 {
+            return Err(Failure::error(&header.no_keys()));
+        }
         let count = kvs.len() as u64;
         for kv in kvs {
             let lease = reader.lessor().to_stored(kv.lease);
             let ttl =
                 lease.map_or(0, |it| if it.remaining_ttl > 0 { it.remaining_ttl } else { it.ttl });
             encoder.push(&Record { key: kv.key, value: kv.value, lease: kv.lease, ttl });
-        }
-        if retcd_command_line::is_terminal() {
-            progress.hide();
         }
         write_out(encoder.take().as_bytes())?;
         progress.add(count);

@@ -214,6 +214,7 @@ fn is_read(rpc: Rpc) -> bool {
             | Rpc::Children
             | Rpc::Usage
             | Rpc::History
+            | Rpc::Changes
             | Rpc::Locks
             | Rpc::Search
             | Rpc::Decode

@@ -146,6 +146,7 @@ async fn unary(
         Rpc::HealthCheck => grpc_health::check(services, message).boxed().await,
         Rpc::Children => inspection::children(services, metadata, message).boxed().await,
         Rpc::Usage => inspection::usage(services, metadata, message).boxed().await,
+        Rpc::Changes => inspection::changes(services, metadata, message).boxed().await,
         Rpc::History => inspection::history(services, metadata, message).boxed().await,
         Rpc::Locks => inspection::locks(services, metadata, message).boxed().await,
         Rpc::Members => inspection::members(services, metadata).boxed().await,

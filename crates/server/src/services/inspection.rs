@@ -74,6 +74,28 @@ pub(super) async fn history(
     Ok(meters.counted(&services.calls, answer(services, &history)))
 }
 
+pub(super) async fn changes(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    let request: pb::ChangesRequest = decode(message)?;
+    let (caller, meters) = admit_prefix(services, metadata, &request.prefix).await?;
+    if request.max_revision > services.reader.revision() {
+        services.calls.reads.read_barrier().await?;
+    }
+    let (key, range_end) = prefix_range(request.prefix.to_vec());
+    let shows_authors = may_write(services, caller.as_ref(), key.into(), range_end.into());
+    let read = move |reader: &Reader| reader.changes(&request);
+    let changes = services.large_answers.run(&services.reader, true, read).await?;
+    guard::check_auth_revision(&services.calls, caller.as_ref())?;
+    let mut changes = changes.map_err(|error| services.node.failures.read_error(error))?;
+    // The compacted revision may be about other keys.
+    let is_hidden = |it: &&mut pb::Stamp| !shows_authors || it.revision == changes.compact_revision;
+    changes.stamps.iter_mut().filter(is_hidden).for_each(hide_author);
+    Ok(meters.counted(&services.calls, answer(services, &changes)))
+}
+
 pub(super) async fn locks(
     services: &Services,
     metadata: &Metadata,

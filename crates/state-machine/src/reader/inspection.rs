@@ -137,7 +137,7 @@ impl Reader {
                 }
                 Ok(mvccpb::Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None })
             };
-            let stamps = view.stamps(&versions)?;
+            let stamps = view.stamps(versions.iter().map(|version| version.main).collect())?;
             let versions = versions.iter().map(&mut event).collect::<Result<_, ScanError>>()?;
             Ok(HistoryResponse {
                 header: None,
@@ -151,21 +151,18 @@ impl Reader {
 }
 
 impl Pinned {
-    /// The stamps of the revisions of these versions.
-    fn stamps(&self, versions: &[Version]) -> Result<Vec<Stamp>, Failure> {
-        let revisions =
-            versions.chunk_by(|one, next| one.main == next.main).map(|same| same[0].main);
-        revisions.filter_map(|revision| self.stamp(revision).transpose()).collect()
-    }
-
-    pub(super) fn stamp(&self, revision: i64) -> Result<Option<Stamp>, Failure> {
+    /// The known stamps of these revisions, the newest first.
+    pub(super) fn stamps(&self, mut revisions: Vec<i64>) -> Result<Vec<Stamp>, Failure> {
+        revisions.sort_unstable();
+        revisions.dedup();
         // In this order: a stamp leaves the memory after it is on the disk.
         let store = self.shared.store.read();
-        let (unflushed, backend) = (store.stamps.get(revision).cloned(), store.backend.clone());
+        let mut unflushed = Vec::new();
+        revisions.retain(|it| store.stamps.get(*it).map(|it| unflushed.push(it.clone())).is_none());
+        let backend = store.backend.clone();
         drop(store);
-        let stamp =
-            if unflushed.is_some() { unflushed } else { stamps::read(&*backend, revision)? };
-        Ok(stamp.as_ref().map(Stamp::from))
+        let flushed = stamps::read(&*backend, &revisions)?;
+        Ok(flushed.iter().chain(&unflushed).rev().map(Stamp::from).collect())
     }
 
     /// The wanted versions of a key, the newest first, and whether there are more.

@@ -136,7 +136,7 @@ impl Reader {
         // A copy, so that the rest of the value is freed.
         first.value = Bytes::copy_from_slice(&value[..value.len().min(HOLDER_BYTES)]);
         let stamp = |revision| {
-            let known = self.at_one_revision(|view| Ok(view.stamp(revision)?));
+            let known = self.at_one_revision(|view| Ok(view.stamps(vec![revision])?.pop()));
             known.map(|known| known.unwrap_or_else(|| Stamp { revision, ..Stamp::default() }))
         };
         let holder = Some(stamp(first.create_revision)?);

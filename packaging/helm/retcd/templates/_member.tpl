@@ -160,6 +160,12 @@ spec:
       resources: {{- include "retcd.memberResources" . | nindent 8 }}
       volumeMounts:
         - {name: data, mountPath: /var/lib/etcd}
+        {{- /* For etcdctl and etcdutl in the pod. */}}
+        {{- $needsTmp := true }}
+        {{- range .Values.extraVolumeMounts }}{{ if eq (trimSuffix "/" .mountPath) "/tmp" }}{{ $needsTmp = false }}{{ end }}{{ end }}
+        {{- if $needsTmp }}
+        - {name: retcd-tmp, mountPath: /tmp}
+        {{- end }}
         {{- range $name, $_ := $secrets }}
         - {name: {{ $name }}, mountPath: /etc/retcd/{{ $name }}, readOnly: true}
         {{- end }}
@@ -175,8 +181,8 @@ spec:
     {{- with .Values.sidecars }}
     {{- include "retcd.render" (list $ .) | nindent 4 }}
     {{- end }}
-  {{- if or $secrets $hasAuth $hasBackupClaim .Values.extraVolumes (not .Values.persistence.enabled) }}
   volumes:
+    - {name: retcd-tmp, emptyDir: {}}
     {{- if not .Values.persistence.enabled }}
     - {name: data, emptyDir: {}}
     {{- end }}
@@ -193,5 +199,4 @@ spec:
     {{- with .Values.extraVolumes }}
     {{- include "retcd.render" (list $ .) | nindent 4 }}
     {{- end }}
-  {{- end }}
 {{- end }}

@@ -67,7 +67,14 @@ async fn write(
             &"the key belonged to a lock or an election, which it would block without its lease",
         ));
     }
-    let (mod_revision, lease) = current.as_ref().map_or((0, 0), |kv| (kv.mod_revision, kv.lease));
+    // Without its lease, a deleted key such as Patroni's leader key would stay for ever.
+    let (mod_revision, lease) =
+        current.as_ref().map_or((0, earlier.lease), |kv| (kv.mod_revision, kv.lease));
+    if lease != 0 && earlier.lease != 0 && lease != earlier.lease {
+        return Err(Failure::error(
+            &"the key has another lease now, whose owner did not write this value",
+        ));
+    }
     let action = if current.is_some() { Action::Overwrite } else { Action::Create }.into();
     let (key, value) = (earlier.key.clone(), earlier.value.clone());
     let calls = Calls::new(session);
@@ -81,7 +88,7 @@ async fn write(
         Some(CHANGED) => Err(Failure::error(
             &"the key was modified concurrently and was not restored: check its history and try again",
         )),
-        Some(reason) => Err(Failure::error(&format!("the key was not restored: it {reason}"))),
+        Some(reason) => Err(Failure::error(&format!("the key was not restored ({reason})"))),
     }
 }
 
@@ -179,6 +186,8 @@ fn describe(earlier: &Earlier, put: &PutResponse, other: &str) -> String {
     }
     if let Some(lease) = put.prev_kv.as_ref().map(|kv| kv.lease).filter(|lease| *lease != 0) {
         lines.push(format!("the key keeps its lease, {lease:x}"));
+    } else if kv.lease != 0 && put.prev_kv.is_none() {
+        lines.push(format!("the key has its lease again, {:x}", kv.lease));
     } else if kv.lease != 0 {
         lines.push(format!("the lease that it had then, {:x}, is not restored", kv.lease));
     }

@@ -1,23 +1,28 @@
-//! What `kv import`, `copy` and `restore` share: plan, preview, ask, write and report.
+//! What the `kv` commands that write share: plan, check, preview, ask, write and report.
 
+use std::collections::HashSet;
 use std::io::IsTerminal;
 use std::pin::pin;
 
+use bytes::Bytes;
+use retcd_api::retcdpb::Stamp;
 use retcd_command_line::{Exit, Failure, Invocation, write_err};
 
-use super::command_text::{etcdctl, with_operand};
-use super::{DELETE, DRY_RUN, LEASES, OVERWRITE, YES};
+use super::command_text::{self, cluster, etcdctl, with_operand};
+use super::flags::{DELETE, DRY_RUN, LEASES, OVERWRITE, YES, is_on};
 use crate::failure;
 use crate::interrupts::Interrupts;
-use crate::print::write_out;
+use crate::print::{without_controls, write_out};
 use crate::session::Session;
-use crate::transfer::Action;
+use crate::transfer::changes::{Change, Changes};
 use crate::transfer::plan::{Options, Plan, Target, plan};
 use crate::transfer::report::{self, Preview, say};
 use crate::transfer::source::Source;
-use crate::transfer::writer::{Outcome, Writer, check_permission};
+use crate::transfer::writer::{Outcome, Writer};
+use crate::transfer::{Action, checks};
 
 const EXIT_HAS_CHANGES: Exit = Exit::Child(8);
+const SAVE: &str = "A compaction would remove the source. To save it first";
 
 pub(super) struct Job<'a> {
     pub(super) invocation: &'a Invocation,
@@ -25,104 +30,142 @@ pub(super) struct Job<'a> {
     pub(super) session: &'a Session,
     pub(super) source: Source,
     pub(super) target: Target<'a>,
-    /// The first line of the preview.
+    /// What the command does, such as "restoring revision 4".
     pub(super) heading: String,
     /// The command that finishes an interrupted run.
     pub(super) again: String,
-    pub(super) reads_stdin: bool,
+    /// The command that saves the source, if that is in the destination's history.
+    pub(super) export: Option<String>,
+    /// Present in a revert.
+    pub(super) changes: Option<&'a Changes>,
 }
 
 impl Job<'_> {
     pub(super) fn run(mut self) -> Result<(), Failure> {
-        let (flags, session) = (&self.invocation.flags, self.session);
-        let (is_json, is_dry) = (session.printer.simple_or_json()?, flags.bool(DRY_RUN.name));
-        let preview = match (is_json, is_dry) {
-            (true, _) => Preview::Json,
-            (false, true) => Preview::Full,
+        let (session, is_on) = (self.session, |flag| is_on(self.invocation, flag));
+        let (is_json, is_dry) = (session.printer.simple_or_json()?, is_on(&DRY_RUN));
+        let preview = match (is_dry, is_json) {
+            (true, _) => Preview::Full,
+            (false, true) => Preview::Keys,
             (false, false) => Preview::Short,
         };
+        let reverts = self.changes.is_some();
         let options = Options {
-            overwrites: flags.bool(OVERWRITE.name),
-            deletes: flags.bool(DELETE.name),
-            has_leases: flags.bool(LEASES.name),
+            overwrites: reverts || is_on(&OVERWRITE),
+            deletes: is_on(&DELETE),
+            has_leases: is_on(&LEASES),
+            reverts,
         };
-        let prefix = self.target.prefix(&self.source);
-        if !is_dry {
-            session.block_on(check_permission(self.target.calls, &prefix))?;
-        }
+        let (prefix, cluster) =
+            (self.source.renamed_prefix(self.target.new_prefix), cluster(session));
         let plan = session.block_on(plan(&mut self.source, &self.target, options, preview))?;
-        // A file without a header may have keys that share no prefix.
-        let has_undo = !prefix.is_empty() || self.source.header.is_some();
-        if self.source.count == 0 {
-            self.heading += " The source has no keys.";
-        }
         let revision = std::mem::take(&mut self.source).header.map(|header| header.revision);
         if !is_json {
-            say(&self.heading)?;
+            say(&format!("In {cluster}, {}.", self.heading))?;
             report::print_plan(&plan, preview)?;
         }
         let refusal = match plan.counts.writes() {
-            0 => Some(if is_json { Ok(()) } else { say("Nothing to change.") }),
+            0 if is_json || plan.counts.of(Action::Conflict) > 0 => Some(conflicts(&plan, 0)),
+            0 => Some(say("Nothing to change.")),
             _ if is_dry => Some(Err(Failure::silent(EXIT_HAS_CHANGES))),
-            _ if flags.bool(YES.name) => None,
-            _ => confirm(is_json).err().map(Err),
+            _ => {
+                let asked = || if is_on(&YES) { Ok(()) } else { confirm(is_json, &cluster) };
+                self.check(&plan, &prefix).and_then(|()| asked()).err().map(Err)
+            }
         };
         if let Some(result) = refusal {
             if is_json {
-                report::print_json(revision, &plan, &Outcome::default(), &[])?;
+                report::print_json(revision, &plan, &Outcome::default(), &[("cluster", &cluster)])?;
             }
             return result;
         }
 
-        // Before the first write, since a killed command prints nothing.
-        let undo = if has_undo { self.undo_command(&plan, &prefix)? } else { String::new() };
-        match (is_json, has_undo) {
-            (true, _) => {}
-            (false, true) => write_out(format!("To undo: {undo}\n").as_bytes())?,
-            (false, false) => say("The keys share no prefix, so no command can undo this.")?,
-        }
-        let (outcome, written) = self.write(&plan)?;
-        let (counts, is_finished) = (report::writes(&outcome.written), written.is_ok());
+        let (outcome, written) = self.write(&plan, self.deleted_meanwhile(&plan, &prefix)?)?;
+        let commands = self.commands(&outcome, &prefix, written.is_ok());
         if is_json {
-            let texts = [("undo", &*undo), ("finish", if is_finished { "" } else { &self.again })];
+            let mut texts = vec![("cluster", &*cluster)];
+            texts.extend(commands.iter().map(|(name, _, command)| (*name, &**command)));
             report::print_json(revision, &plan, &outcome, &texts)?;
-        } else if is_finished {
-            report::print_conflicts(&outcome)?;
-            let state = if outcome.conflict_count == 0 { "Done" } else { "Done in part" };
-            say(&format!("{state}: {counts}."))?;
         } else {
             report::print_conflicts(&outcome)?;
-            say(&format!("Stopped after at least {counts}."))?;
-            let input = if self.reads_stdin { ", with the same input" } else { "" };
-            write_out(format!("To finish{input}: {}\n", self.again).as_bytes())?;
-        }
-        written?;
-        match outcome.conflict_count {
-            0 => Ok(()),
-            count => Err(Failure::error(&format!(
-                "{count} of {} changes were not made",
-                plan.counts.writes()
-            ))),
-        }
-    }
-
-    /// It has only the flags that the plan needs, so that it reverts few changes of other clients.
-    fn undo_command(&self, plan: &Plan, prefix: &[u8]) -> Result<String, Failure> {
-        let now = self.session.block_on(self.target.calls.header(prefix));
-        let mut flags =
-            format!(" --rev {}", now.map_err(|error| failure::request(&error))?.revision);
-        for (action, flag) in [(Action::Overwrite, OVERWRITE), (Action::Create, DELETE)] {
-            if plan.counts.of(action) > 0 {
-                flags.extend([" --", flag.name]);
+            let state = match (&written, conflicts(&plan, outcome.conflict_count)) {
+                (Ok(()), Ok(())) => "Done:",
+                (Ok(()), Err(_)) => "Done in part:",
+                (Err(_), _) => "Stopped after at least",
+            };
+            say(&format!("{state} {}.", report::writes(&outcome.written)))?;
+            for (_, label, command) in commands {
+                write_out(format!("{label}: {command}\n").as_bytes())?;
             }
         }
-        Ok(with_operand(&etcdctl(self.session, "restore"), prefix, &flags))
+        written?;
+        conflicts(&plan, outcome.conflict_count)
+    }
+
+    fn check(&self, plan: &Plan, prefix: &[u8]) -> Result<(), Failure> {
+        self.session.block_on(checks::permission(self.target.calls, plan, prefix))?;
+        let Some(lack) = self.session.block_on(checks::lack_of_space(self.target.calls, plan))?
+        else {
+            return Ok(());
+        };
+        let save = self.export.as_ref().map_or_default(|export| format!(". {SAVE}:\n  {export}"));
+        Err(Failure::error(&format!("nothing was changed: {lack}{save}")))
+    }
+
+    /// For a revert, the keys that were deleted while it was planned and confirmed. A comparison
+    /// cannot tell that a key was created and deleted again.
+    fn deleted_meanwhile(&self, plan: &Plan, prefix: &[u8]) -> Result<HashSet<Bytes>, Failure> {
+        let mut keys = HashSet::new();
+        if let Some(changes) = self.changes.filter(|_| plan.counts.of(Action::Create) > 0) {
+            let now = self.session.block_on(self.target.calls.header(prefix));
+            let first = self.target.header.revision + 1;
+            let revisions = first..=now.map_err(|error| failure::request(&error))?.revision;
+            let mut visit = |change: Change, _: Option<&Stamp>| {
+                keys.extend(change.after.is_none().then(|| change.key.to_vec().into()));
+                Ok(())
+            };
+            self.session.block_on(changes.read(prefix, revisions, false, &mut visit))?;
+        }
+        Ok(keys)
+    }
+
+    /// What the user may want to run next, each with its name in JSON and its label.
+    fn commands(
+        &self,
+        outcome: &Outcome,
+        prefix: &[u8],
+        is_finished: bool,
+    ) -> Vec<(&'static str, &'static str, String)> {
+        let undo = command_text::revert(self.session, &outcome.revisions, prefix, "");
+        let mut commands = Vec::from_iter((!undo.is_empty()).then_some(("undo", "To undo", undo)));
+        if outcome.in_doubt > 0 {
+            let since = format!(" --since {}", self.target.header.revision + 1);
+            let log = with_operand(&etcdctl(self.session, "log"), prefix, &since);
+            commands.push((
+                "in_doubt",
+                "A response was lost, so an undo may miss some writes. To find them",
+                log,
+            ));
+        }
+        if !is_finished {
+            let reads_stdin =
+                self.invocation.command().name == "import" && self.invocation.args[0] == b"-";
+            let label = if reads_stdin { "To finish, with the same input" } else { "To finish" };
+            commands.push(("finish", label, self.again.clone()));
+            commands.extend(self.export.clone().map(|export| ("export", SAVE, export)));
+        }
+        commands
     }
 
     /// Also returns why steps are left. The first signal waits for the transactions in flight.
-    fn write(&self, plan: &Plan) -> Result<(Outcome, Result<(), Failure>), Failure> {
+    fn write(
+        &self,
+        plan: &Plan,
+        changed: HashSet<Bytes>,
+    ) -> Result<(Outcome, Result<(), Failure>), Failure> {
         let (mut interrupts, calls) = (Interrupts::listen()?, self.target.calls);
-        let writer = Writer::new(calls);
+        let mut writer = Writer::new(calls);
+        writer.changed = changed;
         let result = self.session.block_on(async {
             let mut writing = pin!(writer.apply(plan));
             tokio::select! {
@@ -146,12 +189,21 @@ impl Job<'_> {
     }
 }
 
+/// Fails if the plan has left out keys of other clients, or the writer has left out `unwritten`.
+fn conflicts(plan: &Plan, unwritten: u64) -> Result<(), Failure> {
+    let planned = plan.counts.of(Action::Conflict);
+    match (planned + unwritten, planned + plan.counts.writes()) {
+        (0, _) => Ok(()),
+        (count, all) => Err(Failure::error(&format!("{count} of {all} changes were not made"))),
+    }
+}
+
 /// Asks on the terminal. JSON is printed only at the end, so it has no preview to confirm.
-fn confirm(is_json: bool) -> Result<(), Failure> {
+fn confirm(is_json: bool, cluster: &str) -> Result<(), Failure> {
     if is_json || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Err(Failure::error(&"nothing was changed; add --yes to apply the changes"));
     }
-    write_err(b"Apply? [y/N] ");
+    write_err(format!("This changes {}. Apply? [y/N] ", without_controls(cluster)).as_bytes());
     let mut answer = String::new();
     let is_read = std::io::stdin().read_line(&mut answer).is_ok();
     if is_read && ["y", "yes"].contains(&&*answer.trim().to_lowercase()) {

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use crate::print::printable;
 use crate::session::Session;
+use crate::transfer::revisions::Revisions;
 
 /// The flags that select the cluster. They are repeated from variables too, since a variable may
 /// have been set for one command only.
@@ -11,6 +12,36 @@ const CLUSTER_FLAGS: [&str; 4] = ["context", "endpoints", "discovery-srv", "disc
 /// What a transfer may need beyond the flags that all printed commands repeat.
 const OTHER_FLAGS: [&str; 4] =
     ["insecure-discovery", "command-timeout", "max-request-bytes", "max-recv-bytes"];
+
+/// An argument can have 128 KiB.
+const RANGES_PER_COMMAND: usize = 2_000;
+
+/// The context and the endpoints of a session, for people.
+pub(super) fn cluster(session: &Session) -> String {
+    let endpoints = session.endpoints().join(",");
+    match session.flags.text("context") {
+        "" => endpoints,
+        context => format!("{context} ({endpoints})"),
+    }
+}
+
+/// `kv revert`, several times if the list is long. The revisions must change different keys then.
+pub(super) fn revert(
+    session: &Session,
+    revisions: &Revisions,
+    prefix: &[u8],
+    flags: &str,
+) -> String {
+    let command = |ranges: &[String]| {
+        with_operand(&format!("{} {}", etcdctl(session, "revert"), ranges.join(",")), prefix, flags)
+    };
+    revisions.ranges().chunks(RANGES_PER_COMMAND).map(command).collect::<Vec<_>>().join("; ")
+}
+
+pub(super) fn export(session: &Session, prefix: &[u8], revision: i64) -> String {
+    with_operand(&etcdctl(session, "export"), prefix, &format!(" --rev {revision}"))
+        + " >keys.jsonl"
+}
 
 /// The start of a `kv` command that reaches the session's cluster as its user.
 pub(super) fn etcdctl(session: &Session, subcommand: &str) -> String {

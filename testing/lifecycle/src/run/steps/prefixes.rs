@@ -54,17 +54,25 @@ impl Run {
             .expect("the export can be written");
         self.in_context("kv copy prefixes/a/ --dest-prefix=prefixes/b/ --yes").await?;
 
-        let mut restores = vec![
+        let restores = [
             format!("kv import {} --overwrite --delete --yes", file.display()),
             format!(
                 "kv copy prefixes/b/ --dest-prefix=prefixes/a/ --dest-context={CONTEXT} --delete --yes"
             ),
+            "kv restore prefixes/a/ --to-revision=BEFORE --yes".to_owned(),
+            "kv revert DELETION prefixes/a/ --yes".to_owned(),
         ];
-        if self.hosts[slot].program == Program::Current {
-            restores.push("kv restore prefixes/a/ --before-delete --yes".to_owned());
-        }
         for restore in restores {
-            client.delete_range(Delete::key(key)).await.or_unmet("a deletion")?;
+            let reply = client.delete_range(Delete::key(key)).await.or_unmet("a deletion")?;
+            let deletion = reply.header.map_or(0, |header| header.revision);
+            let log =
+                self.in_context(&format!("kv log prefixes/a/ --since={deletion}")).await?.stdout;
+            if !log.contains(&format!("deleted {key}")) {
+                return Err(unmet("`kv log` misses a deletion", log));
+            }
+            let restore = restore
+                .replace("BEFORE", &(deletion - 1).to_string())
+                .replace("DELETION", &deletion.to_string());
             self.in_context(&restore).await?;
             if keys().await? != expected {
                 return Err(violated("`kv` succeeds, and the prefix differs", restore));

@@ -252,6 +252,11 @@ fn mask_line(line: &str) -> String {
     if let Some((start, end)) = line.find("  at 2").zip(line.find("Z ")) {
         line.replace_range(start..=end, "  at TIME");
     }
+    // Times of `kv`, to the second.
+    let is_time = |word: &&str| word.len() == 20 && word.starts_with('2') && word.ends_with('Z');
+    if let Some(time) = line.split(' ').find(is_time) {
+        line = line.replace(time, "YYYY-MM-DDThh:mm:ssZ");
+    }
     // JSON and fields name their values.
     let named = [
         ("\"raft_term\":", "TERM"),

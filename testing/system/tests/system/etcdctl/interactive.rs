@@ -358,3 +358,41 @@ fn a_restore_is_previewed_safely_and_confirmed() {
         assert_eq!(tool.expect(&["get", &key, "--print-value-only"]), value);
     }
 }
+
+#[test]
+fn a_revert_keeps_a_deletion_that_was_made_during_its_question() {
+    let (_member, tool) = start();
+    for line in ["put job/1 x", "put job/2 x", "del job/ --prefix"] {
+        tool.expect(&line.split(' ').collect::<Vec<_>>());
+    }
+    let mut terminal = at_terminal(&tool, &["kv", "revert", "4"]);
+    terminal.expect("This changes 127.0.0.1:");
+    tool.expect(&["put", "job/1", "y"]);
+    tool.expect(&["del", "job/1"]);
+    terminal.keys(&format!("y{ENTER}"));
+    terminal.expect("(was changed by another client)");
+    assert_eq!(terminal.wait().code(), Some(1));
+    assert_eq!(tool.expect(&["get", "job/", "--prefix"]), "job/2\nx\n");
+}
+
+#[test]
+fn a_terminal_gets_one_screen_of_the_log() {
+    let (_member, tool) = start();
+    for _ in 0..70 {
+        tool.expect(&["put", "k", "v"]);
+    }
+    let (screen, all) =
+        (at_terminal(&tool, &["kv", "log", "k"]).finish(), ["kv", "log", "k", "--since=1h"]);
+    assert!(screen.contains("(older changes: ") && !screen.contains("created k"), "{screen}");
+    assert!(at_terminal(&tool, &all).finish().contains("created k"));
+}
+
+#[test]
+fn an_export_through_a_terminal_has_no_progress_bar() {
+    let (_member, tool) = start();
+    tool.run_with_input(&["kv", "import", "-", "--yes"], &super::kv::keys(100, 1));
+    // The export takes some seconds.
+    tool.expect(&["limit", "set", "--prefix=ci/", "--reads=1"]);
+    let saved = at_terminal(&tool, &["kv", "export", "ci/"]).finish();
+    assert!(!saved.contains('\x1b') && saved.contains(r#"{"count":100}"#), "{saved}");
+}

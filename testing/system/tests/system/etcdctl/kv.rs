@@ -8,29 +8,29 @@ use retcd_testkit::wait::{ensure, until_blocking};
 use retcd_testkit::{Member, Outcome, Process, TIMEOUT, Tool, binary, real_etcd, server_binary};
 use serde_json::Value;
 
-fn start(flags: &[&str]) -> (Member, Tool) {
+pub(super) fn start(flags: &[&str]) -> (Member, Tool) {
     let member = Member::start(&server_binary(), flags);
     let tool = etcdctl(&member.endpoint());
     (member, tool)
 }
 
-fn on_retcd_and_etcd(test: impl Fn(&Member, &Tool)) {
+pub(super) fn on_retcd_and_etcd(test: impl Fn(&Member, &Tool)) {
     for server in [server_binary()].into_iter().chain(real_etcd().map(|dir| dir.join("etcd"))) {
         let member = Member::start(&server, &[]);
         test(&member, &etcdctl(&member.endpoint()));
     }
 }
 
-fn text(outcome: &Outcome) -> String {
+pub(super) fn text(outcome: &Outcome) -> String {
     String::from_utf8_lossy(&[&outcome.stdout[..], &outcome.stderr].concat()).into_owned()
 }
 
 #[track_caller]
-fn assert_ends(outcome: &Outcome, code: i32, part: &str) {
+pub(super) fn assert_ends(outcome: &Outcome, code: i32, part: &str) {
     assert!(outcome.code == code && text(outcome).contains(part), "{}", text(outcome));
 }
 
-fn keys(count: usize, value_bytes: usize) -> Vec<u8> {
+pub(super) fn keys(count: usize, value_bytes: usize) -> Vec<u8> {
     let mut lines = String::new();
     for number in 0..count {
         let value = "v".repeat(value_bytes);
@@ -39,17 +39,17 @@ fn keys(count: usize, value_bytes: usize) -> Vec<u8> {
     lines.into_bytes()
 }
 
-fn grant(tool: &Tool) -> String {
+pub(super) fn grant(tool: &Tool) -> String {
     tool.expect(&["lease", "grant", "600"]).split(' ').nth(1).unwrap().to_owned()
 }
 
-fn lease_of(tool: &Tool, key: &str) -> Option<String> {
+pub(super) fn lease_of(tool: &Tool, key: &str) -> Option<String> {
     let reply: Value = serde_json::from_str(&tool.expect(&["get", key, "-w", "json"])).unwrap();
     reply["kvs"][0]["lease"].as_i64().map(|lease| format!("{lease:016x}"))
 }
 
 /// Runs the command that follows `label` in the output, in a shell with the tool's variables.
-fn run_printed(tool: &Tool, output: &str, label: &str, input: &[u8]) -> Outcome {
+pub(super) fn run_printed(tool: &Tool, output: &str, label: &str, input: &[u8]) -> Outcome {
     let line = output.lines().find(|line| line.starts_with(label)).expect(output);
     let program = format!("{} ", binary("etcdctl").display());
     let script = line.split_once(": ").unwrap().1.replace("etcdctl ", &program) + " --yes";
@@ -127,11 +127,8 @@ fn leases_are_kept_in_their_cluster_and_granted_in_another() {
         // The undo reaches the destination, whatever the shell selects.
         let in_shell = tool.with_env("ETCDCTL_CONTEXT", "other");
         let undone = run_printed(&in_shell, &copied, "To undo", b"");
-        assert_ends(
-            &undone,
-            0,
-            "Restoring revision 1. The source has no keys.\n! app/a  (skipped: has a lease)",
-        );
+        assert_ends(&undone, 0, &format!("In there ({}), reverting revision 2", other.endpoint()));
+        assert_ends(&undone, 0, "! app/a  (skipped: has a lease)");
     });
 }
 
@@ -148,8 +145,18 @@ fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
     tool.expect(&["put", "app/leased", "1", "--lease", &grant(&tool)]);
     tool.expect(&["del", "app/leased"]);
     let restore = ["kv", "restore", "app/", "--before-delete", "--overwrite", "--yes"];
-    assert_ends(&tool.run(&restore), 0, "Restoring revision 5, before app/a was deleted at 2");
-    assert_ends(&tool.run(&restore), 0, "Earlier deletions need --rev: in revision 3, app/old was");
+    assert_ends(&tool.run(&restore), 1, "several revisions have deleted keys");
+    tool.expect(&["compact", "3"]);
+    assert_ends(
+        &tool.run(&[&restore[..], &["--leases"]].concat()),
+        1,
+        "kv revert 11 app/ --leases\n",
+    );
+    assert_ends(
+        &tool.run(&restore),
+        0,
+        "restoring revision 5, before 127.0.0.1 deleted app/a at 2",
+    );
     assert_eq!(tool.expect(&["get", "app/", "--prefix"]), "app/a\n2\n");
     assert_ends(&tool.run(&restore), 0, "Nothing to change.");
 
@@ -167,9 +174,10 @@ fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
     assert!(
         export(&["--before-delete", accept]).contains(":5}\n{\"key\":\"app/a\",\"value\":\"2\"}\n")
     );
-    assert!(export(&["--before-delete", "app/old", accept]).contains(":2}\n{\"key\":\"app/old\""));
+    assert!(export(&["--before-delete", "app/a", accept]).contains(":5}\n{\"key\":\"app/a\""));
+    assert!(export(&["--to-revision=6"]).contains("Error: there are no keys under 'app/'"));
     assert!(export(&["--to-revision=10"]).contains("\"ttl\":600}\n{\"count\":2}\n"));
-    assert!(export(&["--to-revision=99"]).contains("has revisions 1 to 12, not 99"));
+    assert!(export(&["--to-revision=99"]).contains("has revisions 3 to 12, not 99"));
 
     let bytes = std::fs::read(&snapshot).unwrap();
     std::fs::write(&snapshot, &bytes[..bytes.len() - 32]).unwrap();
@@ -243,7 +251,7 @@ fn a_value_that_fits_no_transaction_is_a_conflict() {
 }
 
 #[test]
-fn an_import_waits_at_a_rate_limit_and_is_finished_after_a_signal_or_a_quota() {
+fn an_import_waits_at_a_rate_limit_and_is_finished_after_a_signal_if_it_fits_the_limit() {
     let (_member, tool) = start(&[]);
     let input = keys(3000, 1);
     tool.expect(&["limit", "set", "--prefix=ci/", "--writes=1"]);
@@ -256,11 +264,11 @@ fn an_import_waits_at_a_rate_limit_and_is_finished_after_a_signal_or_a_quota() {
     assert_eq!(import.wait(TIMEOUT).code(), Some(5), "{}", import.last_lines(5));
 
     tool.expect(&["limit", "set", "--prefix=ci/", "--writes=100000", "--keys=2900"]);
-    let stopped =
-        run_printed(&tool, &String::from_utf8_lossy(&import.stdout()), "To finish", &input);
-    assert_ends(&stopped, 1, "Stopped after at least");
+    let stopped = String::from_utf8_lossy(&import.stdout()).into_owned();
+    let refused = run_printed(&tool, &stopped, "To finish", &input);
+    assert_ends(&refused, 1, "nothing was changed: the prefix 'ci/' would have 3000 keys");
     tool.expect(&["limit", "remove", "--prefix=ci/"]);
-    assert_ends(&run_printed(&tool, &text(&stopped), "To finish", &input), 0, "Done:");
+    assert_ends(&run_printed(&tool, &stopped, "To finish", &input), 0, "Done:");
     until_keys(&tool, "ci/", 3000);
 }
 
@@ -275,4 +283,39 @@ fn a_file_beyond_the_memory_is_checked_before_the_first_write() {
     until_keys(&tool, "ci/", 0);
     assert_ends(&import(&input), 0, "Done: 40 new");
     assert_ends(&import(&input), 0, "40 equal");
+}
+
+#[test]
+fn a_restore_that_would_exceed_the_quota_writes_nothing() {
+    let (_member, tool) = start(&["--quota-backend-bytes=8000000"]);
+    let input = keys(1100, 4000);
+    assert_ends(&tool.run_with_input(&["kv", "import", "-", "--yes"], &input), 0, "Done: 1100 new");
+    until_blocking(TIMEOUT, || {
+        let status: Value =
+            serde_json::from_str(&tool.expect(&["endpoint", "status", "-w", "json"])).unwrap();
+        ensure(status[0]["Status"]["dbSizeInUse"].as_i64() > Some(4_000_000), "not flushed")
+    });
+    tool.expect(&["del", "ci/", "--prefix"]);
+    let refused = tool.run(&["kv", "restore", "ci/", "--before-delete", "--yes"]);
+    assert_ends(&refused, 1, "of the quota are free");
+    assert_ends(&refused, 1, "kv export ci/ --rev 10 >keys.jsonl");
+    until_keys(&tool, "ci/", 0);
+    tool.expect(&["put", "other", "1"]);
+}
+
+#[test]
+fn the_permission_probe_is_not_taken_for_a_large_deletion() {
+    let (_member, tool) = start(&["--memory-limit-bytes=134217728"]);
+    let mut input = String::new();
+    for number in 0..140_000 {
+        writeln!(input, r#"{{"key":"app/{number:056}","value":""}}"#).unwrap();
+    }
+    let import =
+        |input: &str| tool.run_with_input(&["kv", "import", "-", "--yes"], input.as_bytes());
+    assert_ends(&import(&input), 0, "Done: 140000 new");
+    assert_ends(
+        &import(r#"{"key":"app/","value":""} {"key":"app/z","value":""}"#),
+        0,
+        "Done: 2 new",
+    );
 }

@@ -1,7 +1,9 @@
-//! Random prefixes are restored to random revisions, among writers, locks and registrations.
+//! Random prefixes are restored and random revisions reverted, among writers, locks and
+//! registrations.
 //!
-//! Each round has two runs. The first meets concurrent writers and a fault, and a watch checks
-//! each of its writes. The second is undisturbed, and its result must equal the model.
+//! Each command has two runs. The first meets concurrent writers and a fault, and a watch checks
+//! each of its writes. The second is undisturbed, and its result must equal the model. A
+//! revert is then undone.
 //!
 //! `KV_SEEDS` sets the number of seeds (3 by default).
 
@@ -12,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use retcd_api::mvccpb::event::EventType;
-use retcd_client::{Client, Delete, Get, LeaseId, Put, Txn, Watch, Watcher};
+use retcd_client::{Client, Delete, Get, LeaseId, Put, Txn, Watch};
 use retcd_testkit::fixture::{Numbers, client, etcdctl};
 use retcd_testkit::wait::in_time;
 use retcd_testkit::{Member, Process, Relay, RelayMode, TIMEOUT, real_etcd, server_binary};
@@ -25,6 +27,8 @@ const LOCK: &str = "a/lock";
 
 /// The value and the lease of each key.
 type State = BTreeMap<Bytes, (Bytes, i64)>;
+/// A key, a revision, and the value and the lease after it.
+type Event = (Bytes, i64, Option<(Bytes, i64)>);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restores_equal_the_model_on_retcd() {
@@ -53,6 +57,7 @@ async fn run_seeds(server: &Path) {
         for round in 0..ROUNDS {
             println!("seed {seed}, round {round}");
             Box::pin(world.round()).await;
+            Box::pin(world.revert_round()).await;
         }
         is_ending.store(true, Ordering::Relaxed);
         for contender in contenders {
@@ -108,13 +113,47 @@ impl Restore {
             _ => current.cloned(),
         }
     }
+}
 
-    fn spawn(&self, endpoint: &str) -> Process {
-        let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
-        let mut process = etcdctl(endpoint).spawn(&args);
-        process.send_all(&self.input);
-        process
+/// The state before some events, and those of them that are to be reverted.
+struct Revert {
+    prefix: String,
+    start: State,
+    revisions: BTreeSet<i64>,
+}
+
+impl Revert {
+    /// What the command must make of a key after these events. `None` if it must not write the key.
+    fn model(&self, key: &Bytes, events: &[Event]) -> Option<Option<(Bytes, i64)>> {
+        let events: Vec<&Event> = events.iter().filter(|event| event.0 == key).collect();
+        let first = events.iter().position(|event| self.revisions.contains(&event.1))?;
+        let before = events[..first].last().map_or(self.start.get(key), |event| event.2.as_ref());
+        let now = events.last()?.2.as_ref();
+        let is_unchanged = events[first..].iter().all(|event| self.revisions.contains(&event.1));
+        let has_lease = before.into_iter().chain(now).any(|(_, lease)| *lease != 0);
+        let is_wanted = key.starts_with(self.prefix.as_bytes()) && before != now;
+        (is_wanted && is_unchanged && !has_lease).then(|| before.cloned())
     }
+}
+
+/// A run that has met concurrent writers and a fault.
+struct Disturbed {
+    code: Option<i32>,
+    events: Vec<Event>,
+    /// The revisions of the test's own writes. All others are the command's.
+    others: Vec<i64>,
+}
+
+fn spawn(endpoint: &str, args: &[String], input: &[u8]) -> Process {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let mut process = etcdctl(endpoint).spawn(&args);
+    process.send_all(input);
+    process
+}
+
+/// The list of revisions in the printed undo.
+fn undo_of(output: &str) -> Option<&str> {
+    output.split_once("To undo: ")?.1.split_once(" kv revert ")?.1.split(' ').next()
 }
 
 impl World {
@@ -134,7 +173,7 @@ impl World {
         self.run_disturbed(&restore).await;
 
         let before = self.state().await.1;
-        let mut process = block_in_place(|| restore.spawn(&self.endpoint));
+        let mut process = block_in_place(|| spawn(&self.endpoint, &restore.args, &restore.input));
         assert!(block_in_place(|| process.wait(TIMEOUT)).success(), "{}", process.last_lines(20));
         let keys: BTreeSet<&Bytes> = before.keys().chain(restore.source.keys()).collect();
         let model = |key: &Bytes| Some((key.clone(), restore.model(key, before.get(key))?));
@@ -142,12 +181,76 @@ impl World {
         assert!(self.state().await.1 == expected, "the result differs from the model");
     }
 
-    async fn run_disturbed(&mut self, restore: &Restore) {
-        let (start, mut state) = self.state().await;
-        let previewed = state.clone();
-        let (mut watcher, relay) = (self.client.watcher(), Relay::start(&self.endpoint).await);
-        watcher.create(Watch::prefix(self.root.clone()).from_revision(start + 1)).await;
-        let mut process = block_in_place(|| restore.spawn(&relay.endpoint()));
+    async fn revert_round(&mut self) {
+        let (revision, start) = self.state().await;
+        let written = self.change_keys(80).await;
+        let (mut ranges, mut revisions) = (Vec::new(), BTreeSet::new());
+        for _ in 0..=self.numbers.below(3) {
+            let mut ends = [(); 2].map(|()| written[self.numbers.index(written.len())]);
+            ends.sort_unstable();
+            ranges.push(format!("{}-{}", ends[0], ends[1]));
+            revisions.extend(ends[0]..=ends[1]);
+        }
+        let mut events = self.events_after(revision).await;
+        let mut prefix = self.prefix();
+        if !events.iter().any(|it| revisions.contains(&it.1) && it.0.starts_with(prefix.as_bytes()))
+        {
+            prefix.clone_from(&self.root);
+        }
+        let args = ["kv", "revert", &ranges.join(","), &prefix, "--yes", "--command-timeout=30s"];
+        let (mut args, revert) = (args.map(str::to_owned), Revert { prefix, start, revisions });
+
+        let planned = events.clone();
+        let run = self.disturb(&args, b"").await;
+        for event in run.events {
+            if !run.others.contains(&event.1) {
+                // No comparison can tell that a key was created and deleted again.
+                let is_absent = |events: &[Event]| {
+                    events.iter().rfind(|it| it.0 == event.0).unwrap().2.is_none()
+                };
+                let seen =
+                    if is_absent(&planned) && is_absent(&events) { &planned } else { &events };
+                assert!(
+                    revert.model(&event.0, seen) == Some(event.2.clone()),
+                    "{:?} is wrong",
+                    event.0
+                );
+            }
+            events.push(event);
+        }
+
+        let before = self.state().await.1;
+        let mut expected = before.clone();
+        for (key, ..) in &events {
+            match revert.model(key, &events) {
+                Some(Some(old)) => drop(expected.insert(key.clone(), old)),
+                Some(None) => drop(expected.remove(key)),
+                None => {}
+            }
+        }
+        // The revert, its undo, and the undo of that.
+        for wanted in [&expected, &before, &expected] {
+            let mut process = block_in_place(|| spawn(&self.endpoint, &args, b""));
+            let code = block_in_place(|| process.wait(TIMEOUT)).code();
+            let output = String::from_utf8_lossy(&process.stdout()).into_owned();
+            assert_eq!(
+                code,
+                Some(output.contains(" changed since,").into()),
+                "{}",
+                process.last_lines(20)
+            );
+            assert!(
+                self.state().await.1 == *wanted,
+                "the result differs from the model:\n{output}"
+            );
+            let Some(undo) = undo_of(&output) else { return assert!(before == expected) };
+            undo.clone_into(&mut args[2]);
+        }
+    }
+
+    async fn disturb(&mut self, args: &[String], input: &[u8]) -> Disturbed {
+        let (start, relay) = (self.state().await.0, Relay::start(&self.endpoint).await);
+        let mut process = block_in_place(|| spawn(&relay.endpoint(), args, input));
         block_in_place(|| process.expect(" equal,", TIMEOUT));
         // The plan is made. The command continues while other clients write.
         relay.set(RelayMode::Silence);
@@ -171,11 +274,35 @@ impl World {
         let code = block_in_place(|| process.wait(TIMEOUT)).code();
         drop(relay);
         let output = String::from_utf8_lossy(&process.stdout()).into_owned();
-        assert!(fault < 2 || code == Some(output.contains("Done in part").into()), "{output}");
+        let has_conflicts = output.contains("Done in part") || output.contains(" changed since,");
+        assert!(
+            fault < 2 || code == Some(has_conflicts.into()),
+            "{output}{}",
+            process.last_lines(5)
+        );
 
-        // The model test's own writes are known by their revisions. All others are the command's.
-        let mut contended = BTreeSet::new();
-        for (key, revision, new) in self.events(&mut watcher).await {
+        let events = self.events_after(start).await;
+        let mut own: BTreeSet<i64> = events.iter().map(|event| event.1).collect();
+        own.retain(|revision| !others.contains(revision));
+        for range in undo_of(&output).into_iter().flat_map(|list| list.split(',')) {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            for revision in first.parse::<i64>().unwrap()..=last.parse().unwrap() {
+                assert!(
+                    own.remove(&revision),
+                    "the undo has revision {revision} of another client"
+                );
+            }
+        }
+        let is_exact = code.is_some() && !output.contains("A response was lost");
+        assert!(own.is_empty() || !is_exact, "the undo lacks {own:?}:\n{output}");
+        Disturbed { code, events, others }
+    }
+
+    async fn run_disturbed(&mut self, restore: &Restore) {
+        let mut state = self.state().await.1;
+        let (previewed, mut contended) = (state.clone(), BTreeSet::new());
+        let Disturbed { code, events, others } = self.disturb(&restore.args, &restore.input).await;
+        for (key, revision, new) in events {
             if others.contains(&revision) {
                 contended.insert(key.clone());
             } else {
@@ -202,11 +329,12 @@ impl World {
         }
     }
 
-    /// All changes so far, except those of the lock's contenders.
-    async fn events(&self, watcher: &mut Watcher) -> Vec<(Bytes, i64, Option<(Bytes, i64)>)> {
-        let (end, mut events) = (format!("{}end", self.root), Vec::new());
-        let marker = Txn::new().put(Put::new(end.clone(), ""));
-        self.client.txn(marker).await.unwrap();
+    /// All changes after a revision, except those of the lock's contenders.
+    async fn events_after(&self, revision: i64) -> Vec<Event> {
+        let (mut watcher, mut events) = (self.client.watcher(), Vec::new());
+        watcher.create(Watch::prefix(self.root.clone()).from_revision(revision + 1)).await;
+        let end = format!("{}end", self.root);
+        self.client.txn(Txn::new().put(Put::new(end.clone(), ""))).await.unwrap();
         self.client.delete_range(Delete::key(end.clone())).await.unwrap();
         loop {
             for event in in_time(watcher.next()).await.unwrap().events {

@@ -11,6 +11,7 @@ mod doctor;
 mod golden;
 mod interactive;
 mod kv;
+mod kv_history;
 mod kv_model;
 mod lasting;
 mod lock_and_elect;

@@ -74,7 +74,7 @@ fn put(member: &Member, keys: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_prefix_is_exported_as_it_was_before_its_last_deletion() {
+async fn a_prefix_is_exported_as_it_was_before_its_only_deletion() {
     let site = Site::new();
     let (member, _) = site.start(None);
     let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
@@ -91,6 +91,10 @@ async fn a_prefix_is_exported_as_it_was_before_its_last_deletion() {
     assert_eq!(tool.expect(&["get", "", "--prefix"]), "app/a\nvalue\napp/b\nvalue\n");
     let (succeeds, text) = site.run("kv export none/ --from backup --before-delete");
     assert!(!succeeds && text.contains("has no deletion of a key without a lease"), "{text}");
+
+    tool.expect(&["del", "app/a"]);
+    let (succeeds, text) = site.run("kv export app/ --from backup --before-delete");
+    assert!(!succeeds && text.contains("--to-revision 4 before the previous one"), "{text}");
 }
 
 #[tokio::test]

@@ -81,7 +81,9 @@ pub(super) fn requests(rpc: Rpc, context: &Context) -> Vec<(&'static str, Value)
         Rpc::RoleGrantPermission => json!({"name": "old", "perm": range}),
         Rpc::RoleRevokePermission => json!({"role": "old", "key": key}),
         Rpc::Unlock | Rpc::History => json!({"key": key}),
-        Rpc::Children | Rpc::Usage | Rpc::Locks | Rpc::Search => json!({"prefix": prefix}),
+        Rpc::Children | Rpc::Usage | Rpc::Locks | Rpc::Search | Rpc::Changes => {
+            json!({"prefix": prefix})
+        }
         Rpc::Decode => json!({"value": bytes(SECRET)}),
         Rpc::SetLimit => json!({"limit": {"user": "old", "allowed": {"writes": 5}}}),
         Rpc::LeaseLeases
