@@ -166,7 +166,8 @@ fn import(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn copy(invocation: &Invocation) -> Result<(), Failure> {
-    let (prefix, moment) = (operand(invocation, "a prefix")?, Moment::of(invocation)?);
+    let prefix = operand(invocation, "a prefix; the destination is --dest-prefix")?;
+    let moment = Moment::of(invocation)?;
     let new_prefix = text(invocation, &DEST_PREFIX)?.map(str::as_bytes);
     let context = text(invocation, &DEST_CONTEXT)?;
     if new_prefix.is_none() && context.is_none() {

@@ -179,7 +179,12 @@ impl Changes {
         visit: Visit<'_>,
     ) -> Result<Earlier, Failure> {
         let watched = if self.method == Method::Watch { prefix } else { &[] };
-        let failed = |error: Error| denied(&error, "read", watched);
+        let failed = |error: Error| match error {
+            Error::WatchRefused(reason) if self.method == Method::WatchOfAllKeys => Failure::error(
+                &format!("{reason}; at etcd before 3.5.13, the user needs read on all keys"),
+            ),
+            error => denied(&error, "read", watched),
+        };
         let mut earlier = Earlier { revision: first - 1, ..Earlier::default() };
         // The previous values are in the revision before the first, so that must not be compacted.
         let from =

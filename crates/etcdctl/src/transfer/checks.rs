@@ -10,6 +10,9 @@ use super::plan::Plan;
 use crate::failure;
 use crate::print::{printable, size};
 
+/// A member adds writes that it has not flushed to the size of its file, even if that has free pages.
+const UNFLUSHED_BYTES: i64 = 48 << 20;
+
 /// Fails unless the user may write from the plan's first key to its last. Writes nothing: members
 /// check the permissions of both branches. `prefix` is for the message.
 pub(crate) async fn permission(calls: &Calls, plan: &Plan, prefix: &[u8]) -> Result<(), Failure> {
@@ -26,12 +29,14 @@ pub(crate) async fn lack_of_space(calls: &Calls, plan: &Plan) -> Result<Option<S
         return Ok(None);
     }
     let status = if_offered(calls.retry(async |client| client.status().await).await)?;
-    let (needed, free) = (signed(plan.stored_bytes), status.db_size_quota - status.db_size_in_use);
+    let is_file_full = status.db_size_quota - status.db_size < UNFLUSHED_BYTES;
+    let used = if is_file_full { status.db_size } else { status.db_size_in_use };
+    let (needed, free) = (signed(plan.stored_bytes), status.db_size_quota - used);
     // etcd before 3.6 reports no quota.
     if status.db_size_quota > 0 && needed > free {
         return Ok(Some(format!(
             "the keys need about {}, and only {} of the quota are free. Raise --quota-backend-bytes, \
-             or compact the history",
+             or compact and defragment",
             size(needed),
             size(free.max(0))
         )));
@@ -43,19 +48,21 @@ pub(crate) async fn lack_of_space(calls: &Calls, plan: &Plan) -> Result<Option<S
     let limits = calls.retry(async |client| client.inspection().limits().await).await;
     for LimitUse { limit, used, .. } in if_offered(limits)?.limits {
         let (limit, mut used) = (limit.unwrap_or_default(), used.unwrap_or_default());
-        let (allowed, before) = (limit.allowed.unwrap_or_default(), used.keys);
+        let (allowed, before) = (limit.allowed.unwrap_or_default(), used);
         let mut steps = plan.steps.entries();
         while allowed.keys + allowed.bytes > 0
             && let Some(step) = steps.next()?
         {
-            if step.action() == Action::Create && step.key.starts_with(&limit.prefix) {
-                used.keys += 1;
-                used.bytes += signed((step.key.len() + step.value.len()) as u64);
+            let is_put = matches!(step.action(), Action::Create | Action::Overwrite);
+            if is_put && step.key.starts_with(&limit.prefix) {
+                used.keys += i64::from(step.action() == Action::Create);
+                let bytes = (step.key.len() + step.value.len()) as u64;
+                used.bytes += signed(bytes) - signed(step.replaced_bytes);
             }
         }
-        let exceeds = |used, allowed| allowed > 0 && used > allowed;
-        if used.keys > before
-            && (exceeds(used.keys, allowed.keys) || exceeds(used.bytes, allowed.bytes))
+        let exceeds = |before, after, allowed| allowed > 0 && after > before && after > allowed;
+        if exceeds(before.keys, used.keys, allowed.keys)
+            || exceeds(before.bytes, used.bytes, allowed.bytes)
         {
             return Ok(Some(format!(
                 "the prefix '{}' would have {} keys of {}, which exceeds its limit; see `etcdctl limit list`",

@@ -105,9 +105,13 @@ impl<'a> Log<'a> {
         Log { changes, prefix, leases, first, last, window, hasher, earlier }
     }
 
+    pub(crate) fn is_done(&self) -> bool {
+        self.last < self.first.max(2) || self.last <= self.earlier.compacted
+    }
+
     /// The next revisions that have changed a key under the prefix, the newest first.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Run>>, Failure> {
-        if self.last < self.first.max(2) || self.last <= self.earlier.compacted {
+        if self.is_done() {
             return Ok(None);
         }
         let (mut found, first) = (BTreeMap::new(), self.first.max(self.last - self.window + 1));

@@ -63,6 +63,9 @@ pub(crate) struct Entry {
     /// In a revert, whether the key had a lease before and after each reverted change.
     #[prost(bool, tag = "10")]
     pub(crate) is_leased: bool,
+    /// In a step that overwrites, the size of the key and its current value.
+    #[prost(uint64, tag = "11")]
+    pub(crate) replaced_bytes: u64,
 }
 
 /// What a step does with its key.
@@ -76,7 +79,7 @@ pub(crate) enum Action {
     Keep = 3,
     /// A lease or a lock is involved.
     Skip = 4,
-    /// The key has changed since the reverted revisions.
+    /// A change that cannot be reverted, usually because the key has changed since.
     Conflict = 5,
 }
 

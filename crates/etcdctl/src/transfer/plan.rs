@@ -20,9 +20,11 @@ use crate::failure;
 use crate::pages::Pages;
 use crate::print::printable;
 
-/// The revisions, the version and the lease of a stored key, and its place in a page.
-const RECORD_OVERHEAD_BYTES: u64 = 64;
+/// The revisions, the version and the lease of a stored key, its encryption and its place in a page.
+const RECORD_OVERHEAD_BYTES: u64 = 96;
 const PAGE_BYTES: u64 = 4096;
+/// etcd fills a page to 90%.
+const PAGE_FILL_BYTES: u64 = PAGE_BYTES * 9 / 10;
 
 /// What the flags allow beyond creating keys.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +53,7 @@ pub(crate) struct Plan {
     /// By key. Equal keys have none.
     pub(super) steps: Spool,
     pub(crate) counts: Counts,
-    pub(super) equal: u64,
+    pub(crate) equal: u64,
     /// Keys that were skipped only for the lack of `--leases`.
     pub(super) leased: u64,
     /// Whether all writes fit into one transaction.
@@ -71,14 +73,21 @@ pub(crate) async fn plan(
     let replaced_bytes = source.prefix().0.len();
     let renames = target.new_prefix.is_some_and(|new| new != source.prefix().0);
     let mut progress = Progress::on_terminal("compare", Unit::Of("keys"), source.count);
-    let next_byte =
-        source.common_prefix().get(replaced_bytes).filter(|it| it.is_ascii_punctuation());
-    let meant_prefix = next_byte
-        .filter(|_| options.deletes && !prefix.is_empty() && !ends_in_separator(&prefix))
-        .map_or_default(|separator| [&prefix[..], &[*separator]].concat());
+    let is_open_ended = options.deletes && !prefix.is_empty() && !ends_in_separator(&prefix);
+    let open_prefix_bytes = is_open_ended.then_some(prefix.len());
     let mut existing = Existing::new(target, prefix);
     let (plan, ttls) = (Plan::default(), HashMap::new());
-    let mut planner = Planner { target, options, preview, plan, renames, meant_prefix, ttls };
+    let mut planner = Planner {
+        target,
+        options,
+        preview,
+        plan,
+        renames,
+        open_prefix_bytes,
+        neighbour: None,
+        ttls,
+    };
+    let (mut has_unskipped, mut directory) = (false, None);
     let (mut keys, mut previous) = (source.keys.sorted()?, (Bytes::new(), 0));
     while let Some(mut entry) = keys.next()? {
         if entry.key == previous.0 {
@@ -98,17 +107,35 @@ pub(crate) async fn plan(
             planner.add_surplus(kv)?;
         }
         let current = existing.next_if(|key| key == &entry.key[..]).await?;
+        if planner.has_separator_after_prefix(&entry.key) == Some(true) {
+            directory.get_or_insert_with(|| entry.key.clone());
+        }
+        let skipped = planner.plan.counts.of(Action::Skip);
         if options.reverts {
             planner.add_reverted(entry, current).await?;
         } else {
             planner.add(entry, was_queued, current).await?;
         }
+        has_unskipped |= planner.plan.counts.of(Action::Skip) == skipped;
         progress.add(1);
     }
     while options.deletes
         && let Some(kv) = existing.next_if(|_| true).await?
     {
         planner.add_surplus(kv)?;
+    }
+    if !has_unskipped && planner.plan.counts.of(Action::Delete) > 0 {
+        return Err(Failure::error(
+            &"all keys of the source have leases and are skipped, so --delete would empty the prefix",
+        ));
+    }
+    if let Some((inside, neighbour)) = directory.zip(planner.neighbour) {
+        return Err(Failure::bad_args(format!(
+            "the prefix has no separator at its end, so beside {} it matches {}, which --delete would \
+             delete. To keep that key, add the separator; to delete it, use `etcdctl del`",
+            printable(&inside),
+            printable(&neighbour)
+        )));
     }
     Ok(planner.plan)
 }
@@ -120,8 +147,10 @@ struct Planner<'a> {
     plan: Plan,
     /// Whether the keys get other names than they have in the source.
     renames: bool,
-    /// The prefix with its missing separator, if all keys of the source continue with that.
-    meant_prefix: Vec<u8>,
+    /// The length of a prefix that does not end in a separator.
+    open_prefix_bytes: Option<usize>,
+    /// A key to delete that continues such a prefix without one, as `production` does `prod`.
+    neighbour: Option<Bytes>,
     /// Of leases in the destination; 0 for one that has ended.
     ttls: HashMap<i64, i64>,
 }
@@ -160,6 +189,7 @@ impl Planner<'_> {
                 difference(&current.key, Some(&current.value), &entry.value, self.preview);
         }
         entry.mod_revision = self.guard(&current);
+        entry.replaced_bytes = (current.key.len() + current.value.len()) as u64;
         self.push(action, entry)
     }
 
@@ -177,7 +207,12 @@ impl Planner<'_> {
         }
         let revision = current.as_ref().map_or(0, |kv| kv.mod_revision);
         if entry.changed_at == 0 && revision == entry.mod_revision {
+            let has_lease = current.as_ref().is_some_and(|kv| kv.lease != 0 || entry.lease != 0);
             return match current {
+                Some(_) if has_lease && !entry.is_leased => self.conflict(
+                    entry.key,
+                    "got or lost a lease; only `etcdctl put` changes that".into(),
+                ),
                 Some(kv) if was_absent => self.add_surplus(kv),
                 current => self.add(Entry { mod_revision: 0, ..entry }, false, current).await,
             };
@@ -194,10 +229,7 @@ impl Planner<'_> {
             0 => "has been deleted since".to_owned(),
             revision => format!("was also changed by revision {revision}"),
         };
-        self.push(
-            Action::Conflict,
-            Entry { key: entry.key, notes: vec![reason], ..Entry::default() },
-        )
+        self.conflict(entry.key, reason)
     }
 
     /// A key that the source lacks.
@@ -205,15 +237,15 @@ impl Planner<'_> {
         if kv.lease != 0 {
             return self.skip(kv.key, "has a lease");
         }
-        if !kv.key.starts_with(&self.meant_prefix) {
-            let (key, meant) = (printable(&kv.key), printable(&self.meant_prefix));
-            return Err(Failure::bad_args(format!(
-                "the source has only keys for '{meant}', but --delete would also delete {key}. To keep \
-                 that key, add the separator to the prefix; to delete it, use `etcdctl del`"
-            )));
+        if self.has_separator_after_prefix(&kv.key) == Some(false) {
+            self.neighbour.get_or_insert_with(|| kv.key.clone());
         }
         let mod_revision = self.guard(&kv);
         self.push(Action::Delete, Entry { key: kv.key, mod_revision, ..Entry::default() })
+    }
+
+    fn has_separator_after_prefix(&self, key: &[u8]) -> Option<bool> {
+        key.get(self.open_prefix_bytes?).map(u8::is_ascii_punctuation)
     }
 
     /// After a compaction the scan sees later changes. The comparison of such a key must fail.
@@ -258,6 +290,10 @@ impl Planner<'_> {
         self.push(Action::Skip, Entry { key, notes: vec![reason.to_owned()], ..Entry::default() })
     }
 
+    fn conflict(&mut self, key: Bytes, reason: String) -> Result<(), Failure> {
+        self.push(Action::Conflict, Entry { key, notes: vec![reason], ..Entry::default() })
+    }
+
     fn push(&mut self, action: Action, mut step: Entry) -> Result<(), Failure> {
         step.set_action(action);
         self.plan.counts.add(action);
@@ -282,7 +318,9 @@ fn is_equal(kv: &KeyValue, entry: &Entry) -> bool {
 /// An estimate of the space that a put takes in a database file without compression.
 fn stored_bytes(step: &Entry) -> u64 {
     let record = (step.key.len() + step.value.len()) as u64 + RECORD_OVERHEAD_BYTES;
-    PAGE_BYTES.checked_div(PAGE_BYTES / record).unwrap_or(record.next_multiple_of(PAGE_BYTES))
+    let bytes = PAGE_BYTES.checked_div(PAGE_FILL_BYTES / record);
+    // The margin is for branch pages, and for pages that a commit copies.
+    bytes.unwrap_or_else(|| record.next_multiple_of(PAGE_BYTES)) * 11 / 10
 }
 
 /// The keys of the destination, as of the target's first response.

@@ -133,10 +133,13 @@ pub(crate) fn print_plan(plan: &Plan, preview: Preview) -> Result<(), Failure> {
     let unless_zero =
         |count, what| if count > 0 { format!(" {count} {what},") } else { String::new() };
     let different = unless_zero(kept, "different")
-        + &unless_zero(plan.counts.of(Action::Conflict), "changed since");
+        + &unless_zero(plan.counts.of(Action::Conflict), "in conflict");
     say(&format!("{}, {} equal,{different} {skipped} skipped.", writes(&plan.counts), plan.equal))?;
     if kept > 0 {
         say("Keys with different values are kept; --overwrite replaces them.")?;
+    }
+    if plan.counts.of(Action::Conflict) > 0 {
+        say("To undo later changes too, add their revisions from `kv log` to the list.")?;
     }
     if plan.leased > 0 {
         say("Keys that had a lease are skipped; --leases writes them with one.")?;

@@ -1,6 +1,6 @@
 //! The source of a revert: each key as it was before the reverted revisions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use retcd_api::retcdpb::Stamp;
 use retcd_command_line::Failure;
@@ -24,8 +24,9 @@ pub(crate) struct Reverted {
     /// Of the first revision; 0 if it is unknown.
     pub(crate) time_ms: i64,
     pub(crate) authors: BTreeSet<String>,
-    /// The longest prefix of the keys that the first and the last revision have changed.
-    pub(crate) prefix_of_ends: Option<Vec<u8>>,
+    /// A prefix under which a range begins and ends, although it has changed other keys too. The
+    /// log of that prefix may show the range as one row.
+    pub(crate) narrower_prefix: Option<Vec<u8>>,
     /// If this is not 0, the source is incomplete.
     pub(crate) compacted: i64,
 }
@@ -41,19 +42,22 @@ pub(crate) async fn read(
     let (mut reverted, mut sorter) = (Reverted::default(), Sorter::default());
     let mut progress = Progress::on_terminal("read", Unit::Of("changes"), 0);
     let (mut deleted, mut oldest) = (None::<Vec<u8>>, i64::MAX);
+    let mut prefixes = BTreeMap::<_, (Option<Vec<u8>>, Option<Vec<u8>>)>::new();
     let mut visit = |change: Change, stamp: Option<&Stamp>| {
         progress.add(1);
-        if !revisions.contains(change.revision) {
-            return sorter.push(other(change));
-        }
+        let Some(range) = revisions.range_of(change.revision) else {
+            return sorter.push(other(&change));
+        };
         let share = |prefix: &mut Option<Vec<u8>>| {
             keep_common(prefix.get_or_insert_with(|| change.key.to_vec()), &change.key);
         };
         if change.after.is_none() {
             share(&mut deleted);
         }
-        if [first, last].contains(&change.revision) {
-            share(&mut reverted.prefix_of_ends);
+        let (of_ends, of_all) = prefixes.entry(range).or_default();
+        share(of_all);
+        if change.revision == range.0 || change.revision == range.1 {
+            share(of_ends);
         }
         if change.revision < oldest {
             (oldest, reverted.time_ms) = (change.revision, stamp.map_or(0, |it| it.time_ms));
@@ -68,13 +72,19 @@ pub(crate) async fn read(
     if let Some(deleted) = deleted.filter(|_| compacted < first) {
         let mut visit = |change: Change, _: Option<&Stamp>| {
             progress.add(1);
-            if change.after.is_none() { sorter.push(other(change)) } else { Ok(()) }
+            if change.after.is_none() { sorter.push(other(&change)) } else { Ok(()) }
         };
         compacted = changes.read(&deleted, last + 1..=now, false, &mut visit).await?.compacted;
     }
     if compacted >= first {
         return Ok(Reverted { compacted, ..Reverted::default() });
     }
+    reverted.narrower_prefix = prefixes.into_values().find_map(|(of_ends, of_all)| {
+        let mut prefix = of_ends?;
+        // A loop from key 1 to key 10 is not about the prefix 1.
+        while prefix.pop_if(|byte| byte.is_ascii_digit()).is_some() {}
+        (!of_all?.starts_with(&prefix)).then_some(prefix)
+    });
 
     let (mut sorted, mut pending) = (sorter.sorted()?, None::<Entry>);
     while let Some(next) = sorted.next()? {
@@ -103,7 +113,7 @@ fn own(change: Change) -> Entry {
     Entry { key, value, lease, action, mod_revision, is_leased, ..Entry::default() }
 }
 
-fn other(change: Change) -> Entry {
+fn other(change: &Change) -> Entry {
     // A copy, so that the entry does not hold the whole response.
     let key = change.key.to_vec().into();
     Entry { key, action: Action::Keep.into(), changed_at: change.revision, ..Entry::default() }

@@ -58,6 +58,8 @@ impl BatchSize {
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub(crate) written: Counts,
+    /// Steps that another client has made in the meantime.
+    equal: u64,
     /// The steps that were left out, each with the reason as its note.
     pub(crate) conflicts: Spool,
     pub(crate) conflict_count: u64,
@@ -72,7 +74,7 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     pub(crate) fn settled(&self) -> u64 {
-        self.written.writes() + self.conflict_count
+        self.written.writes() + self.equal + self.conflict_count
     }
 }
 
@@ -185,10 +187,12 @@ impl<'a> Writer<'a> {
             }
             match reply {
                 Ok(reply) if reply.succeeded => {
+                    let mut outcome = self.outcome.borrow_mut();
                     let revision = reply.header.map_or(0, |header| header.revision);
-                    self.outcome.borrow_mut().revisions.add(revision..=revision);
+                    outcome.revisions.add(revision..=revision);
+                    outcome.header = reply.header;
                     for step in &batch {
-                        self.add_written(step, reply.header);
+                        outcome.written.add(step.action());
                     }
                 }
                 Ok(_) => {
@@ -262,7 +266,13 @@ impl<'a> Writer<'a> {
                 unchanged.push(step);
             } else if current.map(|kv| (&kv.value, kv.lease)) == wanted {
                 has_written = true;
-                self.add_written(&step, reply.header.map(|it| ResponseHeader { revision, ..it }));
+                let mut outcome = self.outcome.borrow_mut();
+                outcome.header = reply.header.map(|it| ResponseHeader { revision, ..it });
+                if is_in_doubt {
+                    outcome.written.add(step.action());
+                } else {
+                    outcome.equal += 1;
+                }
             } else {
                 self.add_conflict(&step, CHANGED)?;
             }
@@ -272,12 +282,6 @@ impl<'a> Writer<'a> {
             unchanged.drain(..).try_for_each(|step| self.add_conflict(&step, CHANGED))?;
         }
         Ok(unchanged)
-    }
-
-    fn add_written(&self, step: &Entry, header: Option<ResponseHeader>) {
-        let mut outcome = self.outcome.borrow_mut();
-        outcome.written.add(step.action());
-        outcome.header = header;
     }
 
     fn add_conflict(&self, step: &Entry, reason: &str) -> Result<(), Failure> {

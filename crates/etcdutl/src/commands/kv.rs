@@ -101,7 +101,7 @@ fn export_snapshot(
             let advice = "if it was saved before the deletion, omit --before-delete";
             let none = format!("the snapshot has no deletion of {deleted}; {advice}");
             let deletion = deletion.ok_or_else(|| Failure::error(&none))?;
-            if !invocation.flags.bool(ACCEPT_LOSS.name) {
+            if matches!(deleted, Deleted::Prefix(_)) || !invocation.flags.bool(ACCEPT_LOSS.name) {
                 return Err(Failure::error(&format!(
                     "a snapshot may lack the last deletion; {advice}. If its last one is the \
                      accident, use --to-revision {}",

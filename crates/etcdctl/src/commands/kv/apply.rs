@@ -65,6 +65,9 @@ impl Job<'_> {
             report::print_plan(&plan, preview)?;
         }
         let refusal = match plan.counts.writes() {
+            0 if reverts && plan.equal + plan.counts.of(Action::Conflict) == 0 => {
+                Some(Err(Failure::error(&"nothing was reverted: all keys are skipped")))
+            }
             0 if is_json || plan.counts.of(Action::Conflict) > 0 => Some(conflicts(&plan, 0)),
             0 => Some(say("Nothing to change.")),
             _ if is_dry => Some(Err(Failure::silent(EXIT_HAS_CHANGES))),
@@ -124,7 +127,13 @@ impl Job<'_> {
                 keys.extend(change.after.is_none().then(|| change.key.to_vec().into()));
                 Ok(())
             };
-            self.session.block_on(changes.read(prefix, revisions, false, &mut visit))?;
+            if self.session.block_on(changes.read(prefix, revisions, false, &mut visit))?.compacted
+                >= first
+            {
+                return Err(Failure::error(
+                    &"nothing was changed: the history has just been compacted",
+                ));
+            }
         }
         Ok(keys)
     }

@@ -50,6 +50,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let session = Session::open_for_data(invocation)?;
     let is_json = session.printer.simple_or_json()?;
     let place = Place::open(&session, prefix)?;
+    if first > place.now.revision + 1 {
+        return Err(place.future(first));
+    }
     let changes = place.changes();
     if since_ms.is_some() && !changes.has_stamps() {
         return Err(Failure::error(
@@ -83,14 +86,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             }
         }
         let reports_leased = leased >= LEASED_MAX && !is_json;
-        ended.extend(reports_leased.then(|| runs.finish()).flatten());
+        ended.extend((reports_leased || log.is_done()).then(|| runs.finish()).flatten());
         output.rows(&ended)?;
         if reports_leased {
             output.leased(std::mem::take(&mut leased))?;
         }
         output.out.flush()?;
     }
-    output.rows(runs.finish().as_slice())?;
     let compacted = log.earlier.compacted;
     let is_older =
         since_ms.is_some_and(|since| (1..since).contains(&log.earlier.compacted_time_ms));
@@ -271,9 +273,9 @@ fn cells(run: &Run) -> [String; 3] {
 /// Such as "deleted 20 keys under app/config/".
 pub(super) fn describe(run: &Run) -> String {
     let counts = [("created", run.created), ("changed", run.changed), ("deleted", run.deleted)];
-    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-    if run.keys() == 1 {
-        return counts.map(|(verb, _)| format!("{verb} {}", printable(&run.prefix))).collect();
+    let mut counts = counts.into_iter().filter(|(_, count)| *count > 0).peekable();
+    if let Some((verb, _)) = counts.next_if(|_| run.keys() == 1) {
+        return format!("{verb} {}", printable(&run.prefix));
     }
     let counts: Vec<String> = counts.map(|(verb, count)| format!("{verb} {count}")).collect();
     match directory(&run.prefix) {

@@ -88,30 +88,32 @@ fn at_time(place: &Place<'_>, time_ms: i64, text: &str) -> Result<i64, Failure> 
     }
     let _ticker = Ticker::elapsed("read the history");
     let mut log = Log::new(&changes, place.prefix, Leases::All, (0, now));
-    // The oldest revision after the time; the newest one before it, and one that is so by far.
-    let (mut after, mut before, mut long_before) = (now + 1, 0, 0);
+    // The oldest revision after the time, and the newest one up to it.
+    let (mut after, mut before, mut before_ms) = (now + 1, 0, 0);
     // The oldest revision without a time that is newer than `before`.
     let mut unknown = now + 1;
+    // A revision that is older than `before`, but stamped well after it.
+    let mut ahead = None;
     while let Some(revisions) = place.session.block_on(log.next())? {
         for revision in revisions {
-            match revision.time_ms() {
-                Some(time) if time > time_ms => after = revision.first,
-                Some(time) => {
-                    before = before.max(revision.first);
-                    if time < time_ms - DISORDER_MAX_MS {
-                        long_before = long_before.max(revision.first);
-                    }
-                }
-                None if before == 0 => unknown = revision.first,
-                None => {}
+            let Some(time) = revision.time_ms() else {
+                unknown = if before == 0 { revision.first } else { unknown };
+                continue;
+            };
+            if before > 0 && time > before_ms + DISORDER_MAX_MS {
+                ahead.get_or_insert(revision.first);
+            } else if time > time_ms {
+                after = revision.first;
+            } else if before == 0 {
+                (before, before_ms) = (revision.first, time);
             }
         }
     }
     let is_compacted =
         log.earlier.compacted > 1 && !(1..=time_ms).contains(&log.earlier.compacted_time_ms);
-    let problem = if long_before > after {
+    let problem = if let Some(ahead) = ahead {
         format!(
-            "the members' clocks differ: revision {after} is stamped after {text}, and revision {long_before} before it"
+            "the members' clocks differ: revision {ahead} has a later time than revision {before}"
         )
     } else if unknown < after {
         format!(
@@ -122,13 +124,15 @@ fn at_time(place: &Place<'_>, time_ms: i64, text: &str) -> Result<i64, Failure> 
     } else if is_compacted && !(1..after).contains(&before) {
         let problem = format!("the history does not reach back to {text}");
         return Err(place.only_in_backup(&problem, &format!("--to-time {text}")));
+    } else if after <= 2 {
+        return Err(Failure::error(&format!("the cluster had no keys at {text}")));
     } else {
         return Ok(after - 1);
     };
     Err(Failure::error(&format!("{problem}. Choose a --to-revision from `etcdctl kv log`")))
 }
 
-/// Fails with a list of the deletions unless exactly one revision has any.
+/// Fails with a list of the deletions unless exactly one revision has any, and none is compacted.
 fn only_deletion(invocation: &Invocation, place: &Place<'_>) -> Result<Run, Failure> {
     let (changes, has_leases) = (place.changes(), is_on(invocation, &LEASES));
     let leases = if has_leases { Leases::WithoutLocks } else { Leases::None };
@@ -146,25 +150,34 @@ fn only_deletion(invocation: &Invocation, place: &Place<'_>) -> Result<Run, Fail
         );
     }
     drop(progress);
-    match &found[..] {
+    let problem = match &found[..] {
         [] => {
-            let (keys, prefix) =
-                (if has_leases { "key" } else { "key without a lease" }, printable(place.prefix));
+            let keys = if has_leases {
+                "no key"
+            } else {
+                "no key without a lease (--leases counts those)"
+            };
+            let prefix = printable(place.prefix);
             let problem =
-                format!("no {keys} under '{prefix}' has been deleted since the last compaction");
-            Err(place.only_in_backup(&problem, "--before-delete"))
+                format!("{keys} under '{prefix}' has been deleted since the last compaction");
+            return Err(place.only_in_backup(&problem, "--before-delete"));
         }
-        [run] if run.first == run.last => Ok(found.remove(0)),
-        _ => Err(print_candidates(invocation, place, &found).unwrap_or_else(|failure| failure)),
-    }
+        [run] if run.first == run.last && log.earlier.compacted <= 1 => return Ok(found.remove(0)),
+        [run] if run.first == run.last => "a compaction may hide an earlier deletion",
+        _ => "several revisions have deleted keys",
+    };
+    let advice = print_candidates(invocation, place, &found)?;
+    Err(Failure::error(&format!(
+        "nothing was changed, because {problem}. Revert the deletion that you mean. {advice}"
+    )))
 }
 
-/// Returns the error that ends the command.
+/// Returns what else the user can do.
 fn print_candidates(
     invocation: &Invocation,
     place: &Place<'_>,
     found: &[Run],
-) -> Result<Failure, Failure> {
+) -> Result<String, Failure> {
     let (session, shown) = (place.session, &found[..found.len().min(CANDIDATES_MAX)]);
     let revert = |run: &Run| {
         command_text::revert(
@@ -186,7 +199,7 @@ fn print_candidates(
             write_out(format!("{}    {}\n", table.row(run), revert(run)).as_bytes())?;
         }
     }
-    let advice = if found.len() > shown.len() {
+    Ok(if found.len() > shown.len() {
         format!(
             "This lists earlier ones:\n  {}",
             with_operand(&etcdctl(session, "log"), place.prefix, "")
@@ -195,9 +208,6 @@ fn print_candidates(
         let revision = found.last().map_or(0, |run| run.first - 1);
         let flags = format!(" --rev {revision}{}", words(invocation, &[OVERWRITE, DELETE, LEASES]));
         let restore = with_operand(&etcdctl(session, "restore"), place.prefix, &flags);
-        format!("This restores the state before all of them:\n  {restore}")
-    };
-    Ok(Failure::error(&format!(
-        "nothing was changed, because several revisions have deleted keys. Revert the deletion that you mean. {advice}"
-    )))
+        format!("This brings back the keys of all that are listed:\n  {restore}")
+    })
 }

@@ -68,6 +68,13 @@ impl<'a> Place<'a> {
         Ok(source)
     }
 
+    pub(super) fn future(&self, revision: i64) -> Failure {
+        let now = self.now.revision;
+        Failure::error(&format!(
+            "the cluster has not reached {revision}; its newest revision is {now}"
+        ))
+    }
+
     pub(super) fn compacted(&self, revision: i64) -> Failure {
         self.only_in_backup(
             &format!("revision {revision} is compacted"),

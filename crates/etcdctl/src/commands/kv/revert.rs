@@ -9,9 +9,9 @@ use super::place::Place;
 use crate::print::printable;
 use crate::session::Session;
 use crate::transfer::plan::Target;
+use crate::transfer::report;
 use crate::transfer::revert::{self, Reverted};
 use crate::transfer::revisions::Revisions;
-use crate::transfer::{directory, report};
 
 pub(super) const COMMAND: Command = Command {
     operands: "<revisions> [prefix] [options]",
@@ -39,12 +39,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let place = Place::open(&session, given_prefix.unwrap_or_default())?;
     let (prefix, now) = (place.prefix, place.now.revision);
     if last > now {
-        return Err(Failure::error(&format!(
-            "the cluster has not reached {last}; its newest revision is {now}"
-        )));
+        return Err(place.future(last));
     }
     let changes = place.changes();
-    let Reverted { source, time_ms, authors, prefix_of_ends, compacted } =
+    let Reverted { source, time_ms, authors, narrower_prefix, compacted } =
         session.block_on(revert::read(&changes, prefix, &revisions, now))?;
     let named = format!("revision{} {revisions}", if first == last { "" } else { "s" });
     if compacted > 0 {
@@ -60,16 +58,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let flags = words(invocation, &[LEASES]);
     let command = |prefix: &[u8]| command_text::revert(&session, &revisions, prefix, &flags);
     // A row of `kv log PREFIX` spans what other clients have written elsewhere in the meantime.
-    let ends = directory(prefix_of_ends.as_deref().unwrap_or_default());
-    if given_prefix.is_none()
-        && revisions.is_one_range()
-        && !source.common_prefix().starts_with(ends)
-    {
+    if let Some(narrower) = narrower_prefix.filter(|_| given_prefix.is_none()) {
         return Err(Failure::error(&format!(
-            "{named} begin and end under '{0}', but have changed other keys in between. To revert \
+            "a range begins and ends under '{0}', but has changed other keys in between. To revert \
              only the keys under '{0}', or all keys:\n  {1}\n  {2}",
-            printable(ends),
-            command(ends),
+            printable(&narrower),
+            command(&narrower),
             command(b"")
         )));
     }

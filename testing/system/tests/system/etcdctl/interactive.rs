@@ -373,6 +373,15 @@ fn a_revert_keeps_a_deletion_that_was_made_during_its_question() {
     terminal.expect("(was changed by another client)");
     assert_eq!(terminal.wait().code(), Some(1));
     assert_eq!(tool.expect(&["get", "job/", "--prefix"]), "job/2\nx\n");
+
+    tool.expect(&["del", "job/2"]);
+    let mut terminal = at_terminal(&tool, &["kv", "revert", "8"]);
+    terminal.expect("Apply? [y/N] ");
+    for line in ["put job/2 y", "del job/2", "compact 10"] {
+        tool.expect(&line.split(' ').collect::<Vec<_>>());
+    }
+    terminal.keys(&format!("y{ENTER}"));
+    terminal.expect("the history has just been compacted");
 }
 
 #[test]

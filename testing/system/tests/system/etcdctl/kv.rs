@@ -127,16 +127,15 @@ fn leases_are_kept_in_their_cluster_and_granted_in_another() {
         // The undo reaches the destination, whatever the shell selects.
         let in_shell = tool.with_env("ETCDCTL_CONTEXT", "other");
         let undone = run_printed(&in_shell, &copied, "To undo", b"");
-        assert_ends(&undone, 0, &format!("In there ({}), reverting revision 2", other.endpoint()));
-        assert_ends(&undone, 0, "! app/a  (skipped: has a lease)");
+        assert_ends(&undone, 1, &format!("In there ({}), reverting revision 2", other.endpoint()));
+        assert_ends(&undone, 1, "! app/a  (skipped: has a lease)");
     });
 }
 
 #[test]
 fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
     let (_member, tool) = start(&[]);
-    for line in ["put app/old 1", "del app/old", "put app/a 1", "put app/a 2", "del app/ --prefix"]
-    {
+    for line in ["put old 1", "del old", "put app/a 1", "put app/a 2", "del app/ --prefix"] {
         tool.expect(&line.split(' ').collect::<Vec<_>>());
     }
     for value in ["default", "other", "newest"] {
@@ -145,8 +144,6 @@ fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
     tool.expect(&["put", "app/leased", "1", "--lease", &grant(&tool)]);
     tool.expect(&["del", "app/leased"]);
     let restore = ["kv", "restore", "app/", "--before-delete", "--overwrite", "--yes"];
-    assert_ends(&tool.run(&restore), 1, "several revisions have deleted keys");
-    tool.expect(&["compact", "3"]);
     assert_ends(
         &tool.run(&[&restore[..], &["--leases"]].concat()),
         1,
@@ -171,19 +168,19 @@ fn the_deletion_is_found_behind_leased_keys_and_new_versions() {
     };
     assert!(export(&["--before-delete"]).contains("may lack the last deletion"));
     let accept = "--accept-data-loss";
-    assert!(
-        export(&["--before-delete", accept]).contains(":5}\n{\"key\":\"app/a\",\"value\":\"2\"}\n")
-    );
+    assert!(export(&["--before-delete", accept]).contains("use --to-revision 5"));
     assert!(export(&["--before-delete", "app/a", accept]).contains(":5}\n{\"key\":\"app/a\""));
     assert!(export(&["--to-revision=6"]).contains("Error: there are no keys under 'app/'"));
     assert!(export(&["--to-revision=10"]).contains("\"ttl\":600}\n{\"count\":2}\n"));
-    assert!(export(&["--to-revision=99"]).contains("has revisions 3 to 12, not 99"));
+    assert!(export(&["--to-revision=99"]).contains("has revisions 1 to 12, not 99"));
 
     let bytes = std::fs::read(&snapshot).unwrap();
     std::fs::write(&snapshot, &bytes[..bytes.len() - 32]).unwrap();
     assert!(export(&[]).contains("is a member's database, which lacks the last writes"));
     assert!(export(&["--skip-hash-check"]).ends_with("{\"count\":1}\n"));
 
+    tool.expect(&["compact", "5"]);
+    assert_ends(&tool.run(&restore), 1, "a compaction may hide an earlier deletion");
     tool.expect(&["compact", "6"]);
     assert_ends(&tool.run(&restore), 1, "etcdutl kv export app/ --from BACKUP --before-delete");
 }
@@ -288,7 +285,7 @@ fn a_file_beyond_the_memory_is_checked_before_the_first_write() {
 #[test]
 fn a_restore_that_would_exceed_the_quota_writes_nothing() {
     let (_member, tool) = start(&["--quota-backend-bytes=8000000"]);
-    let input = keys(1100, 4000);
+    let input = keys(1100, 3000);
     assert_ends(&tool.run_with_input(&["kv", "import", "-", "--yes"], &input), 0, "Done: 1100 new");
     until_blocking(TIMEOUT, || {
         let status: Value =
@@ -301,6 +298,27 @@ fn a_restore_that_would_exceed_the_quota_writes_nothing() {
     assert_ends(&refused, 1, "kv export ci/ --rev 10 >keys.jsonl");
     until_keys(&tool, "ci/", 0);
     tool.expect(&["put", "other", "1"]);
+}
+
+#[test]
+fn larger_values_count_towards_the_limit_of_a_prefix() {
+    let (_member, tool) = start(&[]);
+    let import = |bytes| {
+        tool.run_with_input(&["kv", "import", "-", "--overwrite", "--yes"], &keys(600, bytes))
+    };
+    assert_ends(&import(1), 0, "Done");
+    tool.expect(&["limit", "set", "--prefix=ci/", "--bytes=300000"]);
+    assert_ends(&import(1000), 1, "nothing was changed: the prefix 'ci/' would have 600 keys");
+    assert_ends(&import(100), 0, "600 overwritten");
+}
+
+#[test]
+fn a_source_of_skipped_keys_deletes_nothing() {
+    let (_member, tool) = start(&[]);
+    tool.expect(&["put", "stage/leased", "1", "--lease", &grant(&tool)]);
+    tool.expect(&["put", "prod/a", "1"]);
+    let copy = ["kv", "copy", "stage/", "--dest-prefix=prod/", "--delete", "--yes"];
+    assert_ends(&tool.run(&copy), 1, "would empty the prefix");
 }
 
 #[test]

@@ -46,6 +46,7 @@ fn lists_and_reverts_an_accident(tool: &Tool) {
     assert_ends(&refused, 1, " kv revert 5-8 app/\n");
     assert_ends(&refused, 1, " kv restore app/ --rev 4\n");
     assert_ends(&tool.run(&["kv", "revert", "5-8", "--yes"]), 1, " kv revert 5-8 app/config/\n");
+    assert_ends(&tool.run(&["kv", "revert", "5-8,10", "--yes"]), 1, " kv revert 5-8,10 ''\n");
     assert_ends(&tool.run(&["kv", "revert", "7", "app/"]), 1, "no key under 'app/' has changed");
     let reverted = tool.expect(&["kv", "revert", "5-8", "app/", "--yes"]);
     let listed = tool.expect(&["get", "app/", "--prefix", "--keys-only"]);
@@ -166,7 +167,7 @@ fn a_time_selects_a_revision() {
     assert_ends(&at(&times[0]), 8, "restoring revision 3, the state of 2");
     assert_ends(&at(&times[2]), 8, "restoring revision 4,");
     assert_ends(&at(&times[3]), 0, "Nothing to change.");
-    assert_ends(&at("1h"), 1, "there are no keys under 'app/'");
+    assert_ends(&at("1h"), 1, "the cluster had no keys at");
     assert_ends(&at("2999-01-01T00:00:00"), 128, "is in the future");
     assert_eq!(rows(&tool, &["app/", "--since", &format_rfc3339(SystemTime::now())]).len(), 1);
     tool.expect(&["compact", "3"]);
@@ -210,4 +211,14 @@ fn history_restores_a_key_only_with_its_own_lease() {
     tool.expect(&["put", "leader", "pg2", "--lease", &second]);
     let refused = tool.run(&restore);
     assert!(refused.code == 1 && text(&refused).contains("another lease"), "{}", text(&refused));
+}
+
+#[test]
+fn a_revert_fails_if_the_rules_for_leases_keep_it_from_its_work() {
+    let (_member, tool) = start(&[]);
+    let lease = grant(&tool);
+    let [first, second] = ["a", "b"].map(|key| format!("put {key} bad --lease {lease}"));
+    run_lines(&tool, &["put a good", &first, &second]);
+    assert_ends(&tool.run(&["kv", "revert", "3", "--yes"]), 1, "! a  (got or lost a lease");
+    assert_ends(&tool.run(&["kv", "revert", "4", "--yes"]), 1, "all keys are skipped");
 }

@@ -123,16 +123,17 @@ struct Revert {
 }
 
 impl Revert {
-    /// What the command must make of a key after these events. `None` if it must not write the key.
-    fn model(&self, key: &Bytes, events: &[Event]) -> Option<Option<(Bytes, i64)>> {
+    /// The write that the command must make to a key after these events, without its revision.
+    fn model(&self, key: &Bytes, events: &[Event]) -> Option<Event> {
         let events: Vec<&Event> = events.iter().filter(|event| event.0 == key).collect();
         let first = events.iter().position(|event| self.revisions.contains(&event.1))?;
-        let before = events[..first].last().map_or(self.start.get(key), |event| event.2.as_ref());
+        let before =
+            events[..first].last().map_or_else(|| self.start.get(key), |event| event.2.as_ref());
         let now = events.last()?.2.as_ref();
         let is_unchanged = events[first..].iter().all(|event| self.revisions.contains(&event.1));
         let has_lease = before.into_iter().chain(now).any(|(_, lease)| *lease != 0);
         let is_wanted = key.starts_with(self.prefix.as_bytes()) && before != now;
-        (is_wanted && is_unchanged && !has_lease).then(|| before.cloned())
+        (is_wanted && is_unchanged && !has_lease).then(|| (key.clone(), 0, before.cloned()))
     }
 }
 
@@ -149,6 +150,12 @@ fn spawn(endpoint: &str, args: &[String], input: &[u8]) -> Process {
     let mut process = etcdctl(endpoint).spawn(&args);
     process.send_all(input);
     process
+}
+
+/// Whether the command has said that it left out changes.
+fn is_partial(process: &Process) -> bool {
+    let error = String::from_utf8_lossy(&process.stderr()).into_owned();
+    error.contains("changes were not made") || error.contains("all keys are skipped")
 }
 
 /// The list of revisions in the printed undo.
@@ -211,7 +218,7 @@ impl World {
                 let seen =
                     if is_absent(&planned) && is_absent(&events) { &planned } else { &events };
                 assert!(
-                    revert.model(&event.0, seen) == Some(event.2.clone()),
+                    revert.model(&event.0, seen) == Some((event.0.clone(), 0, event.2.clone())),
                     "{:?} is wrong",
                     event.0
                 );
@@ -223,8 +230,8 @@ impl World {
         let mut expected = before.clone();
         for (key, ..) in &events {
             match revert.model(key, &events) {
-                Some(Some(old)) => drop(expected.insert(key.clone(), old)),
-                Some(None) => drop(expected.remove(key)),
+                Some((.., Some(old))) => drop(expected.insert(key.clone(), old)),
+                Some((.., None)) => drop(expected.remove(key)),
                 None => {}
             }
         }
@@ -233,17 +240,14 @@ impl World {
             let mut process = block_in_place(|| spawn(&self.endpoint, &args, b""));
             let code = block_in_place(|| process.wait(TIMEOUT)).code();
             let output = String::from_utf8_lossy(&process.stdout()).into_owned();
-            assert_eq!(
-                code,
-                Some(output.contains(" changed since,").into()),
-                "{}",
-                process.last_lines(20)
-            );
+            assert_eq!(code, Some(is_partial(&process).into()), "{}", process.last_lines(20));
             assert!(
                 self.state().await.1 == *wanted,
                 "the result differs from the model:\n{output}"
             );
-            let Some(undo) = undo_of(&output) else { return assert!(before == expected) };
+            let Some(undo) = undo_of(&output) else {
+                return assert!(before == expected, "no undo");
+            };
             undo.clone_into(&mut args[2]);
         }
     }
@@ -274,7 +278,7 @@ impl World {
         let code = block_in_place(|| process.wait(TIMEOUT)).code();
         drop(relay);
         let output = String::from_utf8_lossy(&process.stdout()).into_owned();
-        let has_conflicts = output.contains("Done in part") || output.contains(" changed since,");
+        let has_conflicts = is_partial(&process);
         assert!(
             fault < 2 || code == Some(has_conflicts.into()),
             "{output}{}",
@@ -354,6 +358,8 @@ impl World {
         let (revision, source) = self.past[self.numbers.index(self.past.len())].clone();
         let (prefix, revision) = (self.prefix(), format!("--rev={revision}"));
         let [overwrites, deletes, is_import] = [(); 3].map(|()| self.numbers.below(2) == 0);
+        // Beside `a/`, the prefix `a` is ambiguous for a deletion.
+        let deletes = deletes && prefix.ends_with('/');
         let mut args = vec!["kv", "restore", &prefix, &revision];
         let mut input = Vec::new();
         if is_import {
