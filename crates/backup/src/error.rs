@@ -110,13 +110,12 @@ pub enum Error {
     SkippedRevision { revision: i64, next: i64 },
 
     #[error(
-        "keys under the prefix were deleted more than once. --to-revision {} is before the last \
-         deletion, and --to-revision {} before the previous one. --to-time reaches earlier ones, \
-         and so does a deleted key after --before-delete",
+        "the last deletion under the prefix may not be the one that you mean. --to-revision {} is \
+         before it{}. --to-time reaches earlier ones, and so does a deleted key after --before-delete",
         last - 1,
-        earlier - 1
+        earlier.map_or_default(|it| format!(", and --to-revision {} before the previous one", it - 1))
     )]
-    SeveralDeletions { last: i64, earlier: i64 },
+    OtherDeletions { last: i64, earlier: Option<i64> },
 
     #[error("the backup has no deletion of {key}")]
     NeverDeleted {

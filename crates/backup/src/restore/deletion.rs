@@ -54,15 +54,21 @@ pub(super) async fn find_deletion(
     work: Work<'_>,
 ) -> Result<(i64, Option<Shortfall>), Error> {
     let (last, shortfall) = last_deletion(plan, Target::Newest, deleted, work).await?;
-    let before = Target::Revision(last - 1);
-    if matches!(deleted, Deleted::Key(_)) || plan.start_for(before).is_none() {
+    if matches!(deleted, Deleted::Key(_)) {
         return Ok((last, shortfall));
     }
-    match last_deletion(plan, before, deleted, work).await {
-        Ok((earlier, _)) => Err(Error::SeveralDeletions { last, earlier }),
-        Err(Error::NeverDeleted { .. } | Error::DeletionUnknown { .. }) => Ok((last, shortfall)),
-        Err(error) => Err(error),
+    let is_in_reach =
+        |plan: &Plan<'_>, deletion| plan.start_for(Target::Revision(deletion - 1)).is_some();
+    // An earlier history may have the state before it, and earlier deletions.
+    if !is_in_reach(plan, last) {
+        return Err(Error::OtherDeletions { last, earlier: None });
     }
+    let earlier = match last_deletion(plan, Target::Revision(last - 1), deleted, work).await {
+        Err(Error::NeverDeleted { compacted_revision: ..=1, .. }) => return Ok((last, shortfall)),
+        Err(Error::NeverDeleted { .. } | Error::DeletionUnknown { .. }) => None,
+        found => Some(found?.0).filter(|earlier| is_in_reach(plan, *earlier)),
+    };
+    Err(Error::OtherDeletions { last, earlier })
 }
 
 /// The search goes back from `target` copy by copy, since a compaction removes the tombstone.

@@ -160,7 +160,7 @@ fn import(invocation: &Invocation) -> Result<(), Failure> {
         heading,
         again,
         export: None,
-        changes: None,
+        reverts: false,
     }
     .run()
 }
@@ -201,7 +201,7 @@ fn copy(invocation: &Invocation) -> Result<(), Failure> {
     let export = (is_same && moment != Moment::Newest)
         .then(|| command_text::export(&session, prefix, revision));
     let target = Target { calls: &to.calls, header: to.now, new_prefix, is_source: Some(is_same) };
-    Job { invocation, session: to.session, source, target, heading, again, export, changes: None }
+    Job { invocation, session: to.session, source, target, heading, again, export, reverts: false }
         .run()
 }
 
@@ -221,7 +221,7 @@ fn restore(invocation: &Invocation) -> Result<(), Failure> {
         Target { calls: &place.calls, header: place.now, new_prefix: None, is_source: Some(true) };
     let again = again(&session, invocation, prefix, Some(revision))?;
     let export = Some(command_text::export(&session, prefix, revision));
-    Job { invocation, session: &session, source, target, heading, again, export, changes: None }
+    Job { invocation, session: &session, source, target, heading, again, export, reverts: false }
         .run()
 }
 

@@ -187,8 +187,8 @@ impl Changes {
         };
         let mut earlier = Earlier { revision: first - 1, ..Earlier::default() };
         // The previous values are in the revision before the first, so that must not be compacted.
-        let from =
-            |revision| Watch::prefix(watched.to_vec()).from_revision(revision).prev_kv().fragment();
+        // etcd needs quadratic time to split a response into fragments, so none are requested.
+        let from = |revision| Watch::prefix(watched.to_vec()).from_revision(revision).prev_kv();
         let mut watcher = self.calls.client().without_timeout().watcher();
         watcher.create(from(first - 1)).await;
         let (mut reached, mut heard_at) = (0, Instant::now());

@@ -14,7 +14,7 @@ const FIRST_WINDOW_REVISIONS: i64 = 1_000;
 /// A window is held in memory. One with fewer changed revisions than this is followed by a wider one.
 const WINDOW_REVISIONS: usize = 20_000;
 /// A longer run is split, so that its first part can be shown at once.
-const RUN_REVISIONS_MAX: u32 = 5_000;
+const RUN_REVISIONS_MAX: i64 = 5_000;
 /// A longer pause ends a run.
 const RUN_PAUSE_MAX_MS: u64 = 10_000;
 
@@ -42,6 +42,8 @@ impl Leases {
 pub(crate) struct Run {
     pub(crate) first: i64,
     pub(crate) last: i64,
+    /// The number of revisions, which is less than their range if others lie in between.
+    pub(crate) revisions: i64,
     /// Of the first revision.
     pub(crate) stamp: Option<Stamp>,
     pub(crate) created: u64,
@@ -117,7 +119,7 @@ impl<'a> Log<'a> {
         let (mut found, first) = (BTreeMap::new(), self.first.max(self.last - self.window + 1));
         let mut add = |change: Change, stamp: Option<&Stamp>| {
             let (first, last) = (change.revision, change.revision);
-            let new = || Run { first, last, stamp: stamp.cloned(), ..Run::default() };
+            let new = || Run { first, last, revisions: 1, stamp: stamp.cloned(), ..Run::default() };
             let revision = found.entry(first).or_insert_with(new);
             if self.leases.lists(&change) {
                 revision.add(&change, &self.hasher);
@@ -149,8 +151,7 @@ struct Likeness {
 /// Joins revisions that come newest first.
 pub(crate) struct Runs {
     prefix_bytes: usize,
-    /// With its number of revisions.
-    pending: Option<(Run, Likeness, u32)>,
+    pending: Option<(Run, Likeness)>,
     /// A run changes no key twice, so that a single update can be reverted.
     changed_keys: HashSet<u64>,
 }
@@ -167,9 +168,9 @@ impl Runs {
         }
         let (likeness, keys) = (self.likeness(&older), std::mem::take(&mut older.changed_keys));
         let mut ended = None;
-        if let Some((run, theirs, count)) = &mut self.pending
+        if let Some((run, theirs)) = &mut self.pending
             && *theirs == likeness
-            && *count < RUN_REVISIONS_MAX
+            && run.revisions < RUN_REVISIONS_MAX
             && is_same_session(run, &older)
             && !keys.iter().any(|key| self.changed_keys.contains(key))
         {
@@ -178,10 +179,10 @@ impl Runs {
             run.created += older.created;
             run.changed += older.changed;
             run.deleted += older.deleted;
-            *count += 1;
+            run.revisions += 1;
         } else {
             ended = self.finish();
-            self.pending = Some((older, likeness, 1));
+            self.pending = Some((older, likeness));
         }
         self.changed_keys.extend(keys);
         ended
@@ -189,7 +190,7 @@ impl Runs {
 
     pub(crate) fn finish(&mut self) -> Option<Run> {
         self.changed_keys.clear();
-        self.pending.take().map(|(run, ..)| run)
+        self.pending.take().map(|(run, _)| run)
     }
 
     fn likeness(&self, revision: &Run) -> Likeness {
@@ -224,6 +225,7 @@ mod tests {
             first: revision,
             last: revision,
             stamp: Some(Stamp { time_ms: second * 1000, name: (*name).into(), ..Stamp::default() }),
+            revisions: 1,
             deleted: 1,
             prefix: key.as_bytes().into(),
             ..Run::default()

@@ -73,21 +73,11 @@ pub(crate) async fn plan(
     let replaced_bytes = source.prefix().0.len();
     let renames = target.new_prefix.is_some_and(|new| new != source.prefix().0);
     let mut progress = Progress::on_terminal("compare", Unit::Of("keys"), source.count);
-    let is_open_ended = options.deletes && !prefix.is_empty() && !ends_in_separator(&prefix);
-    let open_prefix_bytes = is_open_ended.then_some(prefix.len());
-    let mut existing = Existing::new(target, prefix);
+    let is_open_ended = !prefix.is_empty() && !ends_in_separator(&prefix);
+    let mut existing = Existing::new(target, prefix.clone());
     let (plan, ttls) = (Plan::default(), HashMap::new());
-    let mut planner = Planner {
-        target,
-        options,
-        preview,
-        plan,
-        renames,
-        open_prefix_bytes,
-        neighbour: None,
-        ttls,
-    };
-    let (mut has_unskipped, mut directory) = (false, None);
+    let mut planner = Planner { target, options, preview, plan, renames, ttls };
+    let mut has_unskipped = false;
     let (mut keys, mut previous) = (source.keys.sorted()?, (Bytes::new(), 0));
     while let Some(mut entry) = keys.next()? {
         if entry.key == previous.0 {
@@ -107,9 +97,6 @@ pub(crate) async fn plan(
             planner.add_surplus(kv)?;
         }
         let current = existing.next_if(|key| key == &entry.key[..]).await?;
-        if planner.has_separator_after_prefix(&entry.key) == Some(true) {
-            directory.get_or_insert_with(|| entry.key.clone());
-        }
         let skipped = planner.plan.counts.of(Action::Skip);
         if options.reverts {
             planner.add_reverted(entry, current).await?;
@@ -124,17 +111,17 @@ pub(crate) async fn plan(
     {
         planner.add_surplus(kv)?;
     }
-    if !has_unskipped && planner.plan.counts.of(Action::Delete) > 0 {
+    let deletes = options.deletes && planner.plan.counts.of(Action::Delete) > 0;
+    if deletes && !has_unskipped {
         return Err(Failure::error(
             &"all keys of the source have leases and are skipped, so --delete would empty the prefix",
         ));
     }
-    if let Some((inside, neighbour)) = directory.zip(planner.neighbour) {
+    if deletes && is_open_ended {
         return Err(Failure::bad_args(format!(
-            "the prefix has no separator at its end, so beside {} it matches {}, which --delete would \
-             delete. To keep that key, add the separator; to delete it, use `etcdctl del`",
-            printable(&inside),
-            printable(&neighbour)
+            "--delete needs a prefix that ends in a separator, since '{0}' matches '{0}-old/' as \
+             well as '{0}/'. Add the separator, or delete the keys with `etcdctl del`",
+            printable(&prefix)
         )));
     }
     Ok(planner.plan)
@@ -147,10 +134,6 @@ struct Planner<'a> {
     plan: Plan,
     /// Whether the keys get other names than they have in the source.
     renames: bool,
-    /// The length of a prefix that does not end in a separator.
-    open_prefix_bytes: Option<usize>,
-    /// A key to delete that continues such a prefix without one, as `production` does `prod`.
-    neighbour: Option<Bytes>,
     /// Of leases in the destination; 0 for one that has ended.
     ttls: HashMap<i64, i64>,
 }
@@ -237,15 +220,8 @@ impl Planner<'_> {
         if kv.lease != 0 {
             return self.skip(kv.key, "has a lease");
         }
-        if self.has_separator_after_prefix(&kv.key) == Some(false) {
-            self.neighbour.get_or_insert_with(|| kv.key.clone());
-        }
         let mod_revision = self.guard(&kv);
         self.push(Action::Delete, Entry { key: kv.key, mod_revision, ..Entry::default() })
-    }
-
-    fn has_separator_after_prefix(&self, key: &[u8]) -> Option<bool> {
-        key.get(self.open_prefix_bytes?).map(u8::is_ascii_punctuation)
     }
 
     /// After a compaction the scan sees later changes. The comparison of such a key must fail.

@@ -1,7 +1,9 @@
 //! The source of a revert: each key as it was before the reverted revisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use retcd_api::retcdpb::Stamp;
 use retcd_command_line::Failure;
 use retcd_command_line::progress::{Progress, Unit};
@@ -24,9 +26,6 @@ pub(crate) struct Reverted {
     /// Of the first revision; 0 if it is unknown.
     pub(crate) time_ms: i64,
     pub(crate) authors: BTreeSet<String>,
-    /// A prefix under which a range begins and ends, although it has changed other keys too. The
-    /// log of that prefix may show the range as one row.
-    pub(crate) narrower_prefix: Option<Vec<u8>>,
     /// If this is not 0, the source is incomplete.
     pub(crate) compacted: i64,
 }
@@ -42,22 +41,13 @@ pub(crate) async fn read(
     let (mut reverted, mut sorter) = (Reverted::default(), Sorter::default());
     let mut progress = Progress::on_terminal("read", Unit::Of("changes"), 0);
     let (mut deleted, mut oldest) = (None::<Vec<u8>>, i64::MAX);
-    let mut prefixes = BTreeMap::<_, (Option<Vec<u8>>, Option<Vec<u8>>)>::new();
     let mut visit = |change: Change, stamp: Option<&Stamp>| {
         progress.add(1);
-        let Some(range) = revisions.range_of(change.revision) else {
+        if !revisions.contains(change.revision) {
             return sorter.push(other(&change));
-        };
-        let share = |prefix: &mut Option<Vec<u8>>| {
-            keep_common(prefix.get_or_insert_with(|| change.key.to_vec()), &change.key);
-        };
-        if change.after.is_none() {
-            share(&mut deleted);
         }
-        let (of_ends, of_all) = prefixes.entry(range).or_default();
-        share(of_all);
-        if change.revision == range.0 || change.revision == range.1 {
-            share(of_ends);
+        if change.after.is_none() {
+            keep_common(deleted.get_or_insert_with(|| change.key.to_vec()), &change.key);
         }
         if change.revision < oldest {
             (oldest, reverted.time_ms) = (change.revision, stamp.map_or(0, |it| it.time_ms));
@@ -79,12 +69,6 @@ pub(crate) async fn read(
     if compacted >= first {
         return Ok(Reverted { compacted, ..Reverted::default() });
     }
-    reverted.narrower_prefix = prefixes.into_values().find_map(|(of_ends, of_all)| {
-        let mut prefix = of_ends?;
-        // A loop from key 1 to key 10 is not about the prefix 1.
-        while prefix.pop_if(|byte| byte.is_ascii_digit()).is_some() {}
-        (!of_all?.starts_with(&prefix)).then_some(prefix)
-    });
 
     let (mut sorted, mut pending) = (sorter.sorted()?, None::<Entry>);
     while let Some(next) = sorted.next()? {
@@ -103,6 +87,33 @@ pub(crate) async fn read(
     }
     pending.map_or(Ok(()), |entry| reverted.source.push_entry(entry))?;
     Ok(reverted)
+}
+
+/// The keys that other clients have deleted, each with the revision among `own` that has created
+/// it afterwards, or 0. No comparison can tell that a missing key was created and deleted again.
+pub(crate) async fn deleted_by_others(
+    changes: &Changes,
+    prefix: &[u8],
+    revisions: RangeInclusive<i64>,
+    own: &Revisions,
+) -> Result<HashMap<Bytes, i64>, Failure> {
+    let (mut keys, first) = (HashMap::new(), *revisions.start());
+    let mut visit = |change: Change, _: Option<&Stamp>| {
+        match (own.contains(change.revision), change.after.is_some()) {
+            (false, false) => drop(keys.insert(change.key.to_vec().into(), 0)),
+            (true, true) => {
+                keys.get_mut(&change.key).into_iter().for_each(|it| *it = change.revision)
+            }
+            (false, true) | (true, false) => {}
+        }
+        Ok(())
+    };
+    if changes.read(prefix, revisions, false, &mut visit).await?.compacted >= first {
+        return Err(Failure::error(
+            &"the history has just been compacted, so the deletions of other clients are unknown",
+        ));
+    }
+    Ok(keys)
 }
 
 fn own(change: Change) -> Entry {

@@ -35,10 +35,8 @@ impl Revisions {
         self.0.insert(first, last);
     }
 
-    /// The first and the last revision of the range that has this one.
-    pub(crate) fn range_of(&self, revision: i64) -> Option<(i64, i64)> {
-        let (first, last) = self.0.range(..=revision).next_back()?;
-        (revision <= *last).then_some((*first, *last))
+    pub(crate) fn contains(&self, revision: i64) -> bool {
+        self.0.range(..=revision).next_back().is_some_and(|(_, last)| revision <= *last)
     }
 
     /// The lowest and the highest revision; zeros if there is none.
@@ -70,7 +68,7 @@ mod tests {
         let revisions = Revisions::parse("20, 7-9,3,5,4,8-12,14").unwrap();
         assert_eq!((&*revisions.to_string(), revisions.bounds()), ("3-5,7-12,14,20", (3, 20)));
         assert_eq!(
-            [2, 3, 6, 12, 13].map(|it| revisions.range_of(it).is_some()),
+            [2, 3, 6, 12, 13].map(|it| revisions.contains(it)),
             [false, true, false, true, false]
         );
         for text in ["", "0", "-3", "3-", "5-3", "3,", "1-2-3", "app/", "9223372036854775807"] {

@@ -284,7 +284,7 @@ impl<'a> Writer<'a> {
         Ok(unchanged)
     }
 
-    fn add_conflict(&self, step: &Entry, reason: &str) -> Result<(), Failure> {
+    pub(crate) fn add_conflict(&self, step: &Entry, reason: &str) -> Result<(), Failure> {
         let mut outcome = self.outcome.borrow_mut();
         outcome.conflict_count += 1;
         let (key, notes) = (step.key.clone(), vec![reason.to_owned()]);

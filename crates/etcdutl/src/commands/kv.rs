@@ -39,7 +39,7 @@ const EXPORT: Command = Command {
     short: "Writes the keys under a prefix as JSON lines",
     long: "Writes the keys under a prefix to stdout, as JSON lines for `etcdctl kv import`. \
            A backup is restored into $TMPDIR for this, which needs space for the whole database.\n\n\
-           --before-delete selects the deletion of keys without a lease under the prefix, and refuses if there are several. \
+           --before-delete selects the deletion of keys without a lease under the prefix, and refuses if there are or may be several. \
            If a key follows it, it selects the last deletion of that key. \
            It waits until the backup has reached the present, and refuses one that has stopped.",
     flags: &[

@@ -1,11 +1,10 @@
 //! What the `kv` commands that write share: plan, check, preview, ask, write and report.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io::IsTerminal;
 use std::pin::pin;
 
 use bytes::Bytes;
-use retcd_api::retcdpb::Stamp;
 use retcd_command_line::{Exit, Failure, Invocation, write_err};
 
 use super::command_text::{self, cluster, etcdctl, with_operand};
@@ -14,12 +13,14 @@ use crate::failure;
 use crate::interrupts::Interrupts;
 use crate::print::{without_controls, write_out};
 use crate::session::Session;
-use crate::transfer::changes::{Change, Changes};
+use crate::transfer::changes::Changes;
 use crate::transfer::plan::{Options, Plan, Target, plan};
 use crate::transfer::report::{self, Preview, say};
+use crate::transfer::revert::deleted_by_others;
+use crate::transfer::revisions::Revisions;
 use crate::transfer::source::Source;
 use crate::transfer::writer::{Outcome, Writer};
-use crate::transfer::{Action, checks};
+use crate::transfer::{Action, Entry, checks};
 
 const EXIT_HAS_CHANGES: Exit = Exit::Child(8);
 const SAVE: &str = "A compaction would remove the source. To save it first";
@@ -36,8 +37,7 @@ pub(super) struct Job<'a> {
     pub(super) again: String,
     /// The command that saves the source, if that is in the destination's history.
     pub(super) export: Option<String>,
-    /// Present in a revert.
-    pub(super) changes: Option<&'a Changes>,
+    pub(super) reverts: bool,
 }
 
 impl Job<'_> {
@@ -49,7 +49,7 @@ impl Job<'_> {
             (false, true) => Preview::Keys,
             (false, false) => Preview::Short,
         };
-        let reverts = self.changes.is_some();
+        let reverts = self.reverts;
         let options = Options {
             overwrites: reverts || is_on(&OVERWRITE),
             deletes: is_on(&DELETE),
@@ -83,7 +83,9 @@ impl Job<'_> {
             return result;
         }
 
-        let (outcome, written) = self.write(&plan, self.deleted_meanwhile(&plan, &prefix)?)?;
+        let deleted = self.deleted_meanwhile(&plan, &prefix, &Revisions::default())?;
+        let (mut outcome, written) = self.write(&plan, deleted.into_keys().collect())?;
+        let written = written.and_then(|()| self.delete_revived(&plan, &prefix, &mut outcome));
         let commands = self.commands(&outcome, &prefix, written.is_ok());
         if is_json {
             let mut texts = vec![("cluster", &*cluster)];
@@ -115,27 +117,48 @@ impl Job<'_> {
         Err(Failure::error(&format!("nothing was changed: {lack}{save}")))
     }
 
-    /// For a revert, the keys that were deleted while it was planned and confirmed. A comparison
-    /// cannot tell that a key was created and deleted again.
-    fn deleted_meanwhile(&self, plan: &Plan, prefix: &[u8]) -> Result<HashSet<Bytes>, Failure> {
-        let mut keys = HashSet::new();
-        if let Some(changes) = self.changes.filter(|_| plan.counts.of(Action::Create) > 0) {
-            let now = self.session.block_on(self.target.calls.header(prefix));
-            let first = self.target.header.revision + 1;
-            let revisions = first..=now.map_err(|error| failure::request(&error))?.revision;
-            let mut visit = |change: Change, _: Option<&Stamp>| {
-                keys.extend(change.after.is_none().then(|| change.key.to_vec().into()));
-                Ok(())
-            };
-            if self.session.block_on(changes.read(prefix, revisions, false, &mut visit))?.compacted
-                >= first
-            {
-                return Err(Failure::error(
-                    &"nothing was changed: the history has just been compacted",
-                ));
-            }
+    /// For a revert that creates keys, [`deleted_by_others`] since the plan.
+    fn deleted_meanwhile(
+        &self,
+        plan: &Plan,
+        prefix: &[u8],
+        own: &Revisions,
+    ) -> Result<HashMap<Bytes, i64>, Failure> {
+        if !self.reverts || plan.counts.of(Action::Create) == 0 {
+            return Ok(HashMap::new());
         }
-        Ok(keys)
+        self.session.block_on(async {
+            let now = self.target.calls.header(prefix).await.map_err(|it| failure::request(&it))?;
+            let revisions = self.target.header.revision + 1..=now.revision;
+            if revisions.is_empty() || *own == Revisions::of(revisions.clone()) {
+                return Ok(HashMap::new());
+            }
+            // The member that served the plan may have failed since.
+            let changes = Changes::open(self.session, prefix, now.revision).await;
+            deleted_by_others(&changes, prefix, revisions, own).await
+        })
+    }
+
+    /// Takes back the creation of keys that another client had deleted just before.
+    fn delete_revived(
+        &self,
+        plan: &Plan,
+        prefix: &[u8],
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        let deleted = self.deleted_meanwhile(plan, prefix, &outcome.revisions)?;
+        let writer = Writer::new(self.target.calls);
+        writer.outcome.replace(std::mem::take(outcome));
+        let result =
+            deleted.into_iter().filter(|it| it.1 > 0).try_for_each(|(key, mod_revision)| {
+                let step =
+                    Entry { key, mod_revision, action: Action::Delete.into(), ..Entry::default() };
+                writer
+                    .add_conflict(&step, "was deleted by another client, and is deleted again")?;
+                self.session.block_on(writer.write(vec![step]))
+            });
+        *outcome = writer.outcome.into_inner();
+        result
     }
 
     /// What the user may want to run next, each with its name in JSON and its label.

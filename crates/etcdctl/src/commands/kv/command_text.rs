@@ -45,6 +45,14 @@ pub(super) fn export(session: &Session, prefix: &[u8], revision: i64) -> String 
 
 /// The start of a `kv` command that reaches the session's cluster as its user.
 pub(super) fn etcdctl(session: &Session, subcommand: &str) -> String {
+    command(session, &["kv", subcommand])
+}
+
+pub(super) fn snapshot(session: &Session) -> String {
+    command(session, &["snapshot", "save", "snapshot.db"])
+}
+
+fn command(session: &Session, words: &[&str]) -> String {
     let mut shell = session.connector().shell.clone();
     let is_variable =
         |flag: &str| shell.variables.contains(&flag) && session.flags.is_changed(flag);
@@ -56,7 +64,7 @@ pub(super) fn etcdctl(session: &Session, subcommand: &str) -> String {
     if let Some(password) = shell.secret_flag.take_if(|flag| *flag == "password") {
         shell.removed.extend(shell.variables.contains(&password).then_some(password));
     }
-    shell.etcdctl(&options, &["kv", subcommand])
+    shell.etcdctl(&options, words)
 }
 
 /// `flags` begin with a space. They come last if possible, so that the user can add more.

@@ -5,7 +5,7 @@ use retcd_command_line::moment::time_ms;
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation, is_terminal, window};
 use retcd_go_format::json;
 
-use super::command_text::{etcdctl, with_operand};
+use super::command_text::{etcdctl, quote, with_operand};
 use super::flags::{is_on, operand, text};
 use super::place::Place;
 use crate::print::color::{self, Line, Style};
@@ -64,7 +64,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let mut output = Output {
         place: &place,
         diff: is_on(invocation, &DIFF).then_some((&changes, leases)),
-        table: (!is_json).then(|| Table::new(changes.has_stamps())),
+        table: (!is_json).then(|| Table::new(prefix, changes.has_stamps())),
         out: Batched::default(),
         rows: 0,
         lines_left: is_screen.then(|| window::size().1.saturating_sub(OTHER_SCREEN_LINES).max(1)),
@@ -104,7 +104,7 @@ struct Output<'a> {
     /// With `--diff`.
     diff: Option<(&'a Changes, Leases)>,
     /// `None` for JSON.
-    table: Option<Table>,
+    table: Option<Table<'a>>,
     out: Batched,
     rows: u64,
     /// Of the screen.
@@ -129,7 +129,7 @@ impl Output<'_> {
                 self.differences(run)?;
             } else {
                 self.out.write(if self.rows == 1 { "{\"changes\":[" } else { "," })?;
-                self.out.write(run_json(run, None))?;
+                self.out.write(run_json(run, self.place.prefix, None))?;
                 if self.diff.is_some() {
                     self.out.write(",\"keys\":[")?;
                     self.differences(run)?;
@@ -220,23 +220,24 @@ impl Output<'_> {
 }
 
 /// Rows are printed before all are known, so the columns can only widen.
-pub(super) struct Table {
+pub(super) struct Table<'a> {
+    prefix: &'a [u8],
     /// Of the columns before the last.
     widths: Vec<usize>,
     has_heading: bool,
 }
 
-impl Table {
-    const HEADINGS: [&str; 3] = ["REV", "WHEN", "WHO"];
+impl<'a> Table<'a> {
+    const HEADINGS: [&'static str; 3] = ["REV", "WHEN", "WHO"];
 
-    pub(super) fn new(has_stamps: bool) -> Self {
+    pub(super) fn new(prefix: &'a [u8], has_stamps: bool) -> Self {
         let headings = &Self::HEADINGS[..if has_stamps { 3 } else { 1 }];
-        Table { widths: headings.iter().map(|it| it.len()).collect(), has_heading: false }
+        Table { prefix, widths: headings.iter().map(|it| it.len()).collect(), has_heading: false }
     }
 
     pub(super) fn fit(&mut self, runs: &[Run]) {
         for run in runs {
-            for (width, cell) in self.widths.iter_mut().zip(cells(run)) {
+            for (width, cell) in self.widths.iter_mut().zip(cells(run, self.prefix)) {
                 *width = Line::plain(&cell).width().max(*width);
             }
         }
@@ -259,15 +260,23 @@ impl Table {
         };
         let heading =
             is_first.then(|| line(Style::Heading, Self::HEADINGS.map(str::to_owned), "CHANGE"));
-        heading.unwrap_or_default() + &line(Style::Plain, cells(run), &describe(run))
+        heading.unwrap_or_default() + &line(Style::Plain, cells(run, self.prefix), &describe(run))
     }
 }
 
-fn cells(run: &Run) -> [String; 3] {
+/// The operand of `kv revert` for a row. A range that spans other revisions comes with the log's
+/// prefix, so that it selects the same changes wherever it is pasted.
+fn operand_of(run: &Run, prefix: &[u8]) -> Vec<u8> {
+    let range = Revisions::of(run.first..=run.last).to_string();
+    let has_gaps = run.revisions <= run.last - run.first && !prefix.is_empty();
+    if has_gaps { [range.as_bytes(), b":", prefix].concat() } else { range.into() }
+}
+
+fn cells(run: &Run, prefix: &[u8]) -> [String; 3] {
     let (time, author) = (run.time_ms().map(report::time), run.stamp.as_ref().map(report::author));
     let or_dash =
         |text: Option<String>| text.filter(|it| !it.is_empty()).unwrap_or_else(|| "-".to_owned());
-    [Revisions::of(run.first..=run.last).to_string(), or_dash(time), or_dash(author)]
+    [quote(&operand_of(run, prefix)), or_dash(time), or_dash(author)]
 }
 
 /// Such as "deleted 20 keys under app/config/".
@@ -285,9 +294,9 @@ pub(super) fn describe(run: &Run) -> String {
 }
 
 /// An object that is left open for further fields.
-pub(super) fn run_json(run: &Run, revert: Option<&str>) -> String {
+pub(super) fn run_json(run: &Run, prefix: &[u8], revert: Option<&str>) -> String {
     let mut text = json::object(|fields| {
-        fields.string("revisions", &Revisions::of(run.first..=run.last).to_string());
+        fields.string("revisions", &String::from_utf8_lossy(&operand_of(run, prefix)));
         fields.json("first_revision", run.first);
         fields.json("last_revision", run.last);
         if let Some(stamp) = &run.stamp {

@@ -8,7 +8,7 @@ use retcd_command_line::{Failure, Invocation};
 use retcd_go_format::time::format_rfc3339;
 
 use super::command_text::{self, etcdctl, with_operand};
-use super::flags::{BEFORE_DELETE, DELETE, LEASES, OVERWRITE, REV, is_given, is_on, words};
+use super::flags::{BEFORE_DELETE, LEASES, REV, is_given, is_on, words};
 use super::log::{Table, describe, run_json};
 use super::place::Place;
 use crate::print::{printable, write_out};
@@ -18,7 +18,9 @@ use crate::transfer::revisions::Revisions;
 
 /// Members stamp requests before their order is decided, and by their own clocks.
 const DISORDER_MAX_MS: i64 = 2_000;
+const CLIENT_SKEW_MAX_MS: i64 = 60_000;
 const CANDIDATES_MAX: usize = 10;
+const CHOOSE: &str = "Choose a --to-revision from `etcdctl kv log`";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Moment {
@@ -78,58 +80,75 @@ impl Moment {
     }
 }
 
+/// The revisions around a time.
+struct Bracket {
+    time_ms: i64,
+    /// The oldest revision after the time.
+    after: i64,
+    /// The newest revision up to the time; 0 if there is none.
+    before: i64,
+    /// The oldest revision without a time that is newer than `before`.
+    unknown: i64,
+    /// An older revision with a later time than this shows a wrong clock.
+    limit_ms: i64,
+}
+
+impl Bracket {
+    fn new(time_ms: i64, now: i64, client_ms: i64) -> Self {
+        let limit_ms = client_ms + CLIENT_SKEW_MAX_MS;
+        Bracket { time_ms, after: now + 1, before: 0, unknown: now + 1, limit_ms }
+    }
+
+    /// Revisions come newest first.
+    fn add(&mut self, revision: i64, time_ms: Option<i64>) -> Result<(), Failure> {
+        match time_ms {
+            Some(time) if time > self.limit_ms => {
+                return Err(Failure::error(&format!(
+                    "a clock is wrong: revision {revision} is stamped after a newer one, or in the \
+                     future. {CHOOSE}"
+                )));
+            }
+            Some(time) if time > self.time_ms => self.after = revision,
+            Some(_) => self.before = self.before.max(revision),
+            None if self.before == 0 => self.unknown = revision,
+            None => {}
+        }
+        self.limit_ms = time_ms.map_or(self.limit_ms, |it| self.limit_ms.min(it + DISORDER_MAX_MS));
+        Ok(())
+    }
+}
+
 /// Reads the whole log, since a wrong clock can stamp any revision with any time.
 fn at_time(place: &Place<'_>, time_ms: i64, text: &str) -> Result<i64, Failure> {
     let (changes, now) = (place.changes(), place.now.revision);
     if !changes.has_stamps() {
-        return Err(Failure::error(
-            &"--to-time needs the endpoint of a retcd member; choose a --to-revision from `etcdctl kv log`",
-        ));
+        return Err(Failure::error(&format!(
+            "--to-time needs the endpoint of a retcd member. {CHOOSE}"
+        )));
     }
     let _ticker = Ticker::elapsed("read the history");
     let mut log = Log::new(&changes, place.prefix, Leases::All, (0, now));
-    // The oldest revision after the time, and the newest one up to it.
-    let (mut after, mut before, mut before_ms) = (now + 1, 0, 0);
-    // The oldest revision without a time that is newer than `before`.
-    let mut unknown = now + 1;
-    // A revision that is older than `before`, but stamped well after it.
-    let mut ahead = None;
+    let client_ms =
+        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed() * 1000;
+    let mut bracket = Bracket::new(time_ms, now, client_ms);
     while let Some(revisions) = place.session.block_on(log.next())? {
-        for revision in revisions {
-            let Some(time) = revision.time_ms() else {
-                unknown = if before == 0 { revision.first } else { unknown };
-                continue;
-            };
-            if before > 0 && time > before_ms + DISORDER_MAX_MS {
-                ahead.get_or_insert(revision.first);
-            } else if time > time_ms {
-                after = revision.first;
-            } else if before == 0 {
-                (before, before_ms) = (revision.first, time);
-            }
-        }
+        revisions.iter().try_for_each(|it| bracket.add(it.first, it.time_ms()))?;
     }
+    let Bracket { after, before, unknown, .. } = bracket;
     let is_compacted =
         log.earlier.compacted > 1 && !(1..=time_ms).contains(&log.earlier.compacted_time_ms);
-    let problem = if let Some(ahead) = ahead {
-        format!(
-            "the members' clocks differ: revision {ahead} has a later time than revision {before}"
-        )
-    } else if unknown < after {
-        format!(
-            "revision {unknown} has no time, so the state of {text} may be revision {} or up to revision {}",
-            unknown - 1,
-            after - 1
-        )
+    if unknown < after {
+        Err(Failure::error(&format!(
+            "revision {unknown} has no time, and may be before or after {text}. {CHOOSE}"
+        )))
     } else if is_compacted && !(1..after).contains(&before) {
-        let problem = format!("the history does not reach back to {text}");
-        return Err(place.only_in_backup(&problem, &format!("--to-time {text}")));
+        let problem = format!("the history is not known to reach back to {text}");
+        Err(place.only_in_backup(&problem, &format!("--to-time {text}")))
     } else if after <= 2 {
-        return Err(Failure::error(&format!("the cluster had no keys at {text}")));
+        Err(Failure::error(&format!("the cluster had no keys at {text}")))
     } else {
-        return Ok(after - 1);
-    };
-    Err(Failure::error(&format!("{problem}. Choose a --to-revision from `etcdctl kv log`")))
+        Ok(after - 1)
+    }
 }
 
 /// Fails with a list of the deletions unless exactly one revision has any, and none is compacted.
@@ -139,15 +158,21 @@ fn only_deletion(invocation: &Invocation, place: &Place<'_>) -> Result<Run, Fail
     let mut log = Log::new(&changes, place.prefix, leases, (0, place.now.revision));
     let mut progress = Progress::on_terminal("read the history", Unit::Of("revisions"), 0);
     let (mut runs, mut found) = (Runs::new(place.prefix), Vec::new());
-    while found.len() <= CANDIDATES_MAX {
-        let Some(revisions) = place.session.block_on(log.next())? else {
-            found.extend(runs.finish().filter(|run| run.deleted > 0));
-            break;
-        };
+    // Whether keys were put before the last deletion, and also after an earlier one.
+    let (mut has_puts, mut has_puts_between) = (false, false);
+    while found.len() <= CANDIDATES_MAX
+        && let Some(revisions) = place.session.block_on(log.next())?
+    {
         progress.add(revisions.len() as u64);
-        found.extend(
-            revisions.into_iter().filter_map(|it| runs.push(it)).filter(|run| run.deleted > 0),
-        );
+        let mut ended: Vec<Run> = revisions.into_iter().filter_map(|it| runs.push(it)).collect();
+        ended.extend(log.is_done().then(|| runs.finish()).flatten());
+        for run in ended {
+            has_puts |= run.keys() > run.deleted && (run.deleted > 0 || !found.is_empty());
+            if run.deleted > 0 {
+                has_puts_between = has_puts;
+                found.push(run);
+            }
+        }
     }
     drop(progress);
     let problem = match &found[..] {
@@ -166,19 +191,33 @@ fn only_deletion(invocation: &Invocation, place: &Place<'_>) -> Result<Run, Fail
         [run] if run.first == run.last => "a compaction may hide an earlier deletion",
         _ => "several revisions have deleted keys",
     };
-    let advice = print_candidates(invocation, place, &found)?;
+    print_candidates(invocation, place, &found[..found.len().min(CANDIDATES_MAX)])?;
+    let command =
+        |name, flags: &str| with_operand(&etcdctl(place.session, name), place.prefix, flags);
+    let advice = match found.last() {
+        _ if found.len() > CANDIDATES_MAX => {
+            format!(" This lists earlier ones:\n  {}", command("log", ""))
+        }
+        Some(oldest) if !has_puts_between => {
+            let flags = format!(" --rev {}{}", oldest.first - 1, words(invocation, &[LEASES]));
+            format!(
+                " This brings back the keys of all that are listed:\n  {}",
+                command("restore", &flags)
+            )
+        }
+        _ => String::new(),
+    };
     Err(Failure::error(&format!(
-        "nothing was changed, because {problem}. Revert the deletion that you mean. {advice}"
+        "nothing was changed, because {problem}. Revert the deletion that you mean.{advice}"
     )))
 }
 
-/// Returns what else the user can do.
 fn print_candidates(
     invocation: &Invocation,
     place: &Place<'_>,
-    found: &[Run],
-) -> Result<String, Failure> {
-    let (session, shown) = (place.session, &found[..found.len().min(CANDIDATES_MAX)]);
+    shown: &[Run],
+) -> Result<(), Failure> {
+    let session = place.session;
     let revert = |run: &Run| {
         command_text::revert(
             session,
@@ -188,26 +227,40 @@ fn print_candidates(
         )
     };
     if session.printer.simple_or_json()? {
-        let objects = shown.iter().map(|run| run_json(run, Some(&revert(run))) + "}");
+        let objects = shown.iter().map(|run| run_json(run, place.prefix, Some(&revert(run))) + "}");
         write_out(
             format!("{{\"changes\":[{}]}}\n", objects.collect::<Vec<_>>().join(",")).as_bytes(),
         )?;
     } else {
-        let mut table = Table::new(shown.iter().any(|run| run.stamp.is_some()));
+        let mut table = Table::new(place.prefix, shown.iter().any(|run| run.stamp.is_some()));
         table.fit(shown);
         for run in shown {
             write_out(format!("{}    {}\n", table.row(run), revert(run)).as_bytes())?;
         }
     }
-    Ok(if found.len() > shown.len() {
-        format!(
-            "This lists earlier ones:\n  {}",
-            with_operand(&etcdctl(session, "log"), place.prefix, "")
-        )
-    } else {
-        let revision = found.last().map_or(0, |run| run.first - 1);
-        let flags = format!(" --rev {revision}{}", words(invocation, &[OVERWRITE, DELETE, LEASES]));
-        let restore = with_operand(&etcdctl(session, "restore"), place.prefix, &flags);
-        format!("This brings back the keys of all that are listed:\n  {restore}")
-    })
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds of the revisions from 2 on; the wanted time is 50, and the present 100.
+    fn bracket(seconds: &[Option<i64>]) -> Option<[i64; 3]> {
+        let stamps: Vec<_> = (2..).zip(seconds).collect();
+        let mut bracket = Bracket::new(50_000, stamps.last()?.0, 100_000);
+        for (revision, second) in stamps.into_iter().rev() {
+            bracket.add(revision, second.map(|it| it * 1000)).ok()?;
+        }
+        Some([bracket.before, bracket.after, bracket.unknown])
+    }
+
+    #[test]
+    fn times_that_go_back_or_lie_ahead_are_refused() {
+        assert_eq!(bracket(&[10, 51, 50, 60].map(Some)), Some([4, 3, 6]));
+        assert_eq!(bracket(&[None, Some(10), None, Some(60)]), Some([3, 5, 4]));
+        for seconds in [[10, 90, 60], [10, 40, 20], [10, 60, 900]] {
+            assert_eq!(bracket(&seconds.map(Some)), None, "{seconds:?}");
+        }
+    }
 }

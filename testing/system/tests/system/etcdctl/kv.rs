@@ -325,12 +325,13 @@ fn a_source_of_skipped_keys_deletes_nothing() {
 fn the_permission_probe_is_not_taken_for_a_large_deletion() {
     let (_member, tool) = start(&["--memory-limit-bytes=134217728"]);
     let mut input = String::new();
-    for number in 0..140_000 {
-        writeln!(input, r#"{{"key":"app/{number:056}","value":""}}"#).unwrap();
+    for number in 0..3200 {
+        writeln!(input, r#"{{"key":"app/{number:08000}","value":""}}"#).unwrap();
     }
     let import =
         |input: &str| tool.run_with_input(&["kv", "import", "-", "--yes"], input.as_bytes());
-    assert_ends(&import(&input), 0, "Done: 140000 new");
+    assert_ends(&import(&input), 0, "Done: 3200 new");
+    assert_ends(&tool.run(&["del", "app/", "--prefix"]), 1, "delete at most");
     assert_ends(
         &import(r#"{"key":"app/","value":""} {"key":"app/z","value":""}"#),
         0,

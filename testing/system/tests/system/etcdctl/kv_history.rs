@@ -34,7 +34,7 @@ fn lists_and_reverts_an_accident(tool: &Tool) {
     run_lines(tool, &["del app/jobs/1", "put other 2"]);
     let expected = [
         "9 deleted app/jobs/1",
-        "5-8 deleted 2 keys under app/config/",
+        "5-8:app/ deleted 2 keys under app/config/",
         "4 created app/jobs/1",
         "2-3 created 2 keys under app/config/",
         "(1 change of a key with a lease: --leases)",
@@ -45,10 +45,10 @@ fn lists_and_reverts_an_accident(tool: &Tool) {
     let refused = tool.run(&["kv", "restore", "app/", "--before-delete", "--yes"]);
     assert_ends(&refused, 1, " kv revert 5-8 app/\n");
     assert_ends(&refused, 1, " kv restore app/ --rev 4\n");
-    assert_ends(&tool.run(&["kv", "revert", "5-8", "--yes"]), 1, " kv revert 5-8 app/config/\n");
-    assert_ends(&tool.run(&["kv", "revert", "5-8,10", "--yes"]), 1, " kv revert 5-8,10 ''\n");
     assert_ends(&tool.run(&["kv", "revert", "7", "app/"]), 1, "no key under 'app/' has changed");
-    let reverted = tool.expect(&["kv", "revert", "5-8", "app/", "--yes"]);
+    let reverted = tool.expect(&["kv", "revert", "5-8:app/", "--yes"]);
+    assert_eq!(tool.expect(&["get", "other"]), "other\n2\n");
+    assert!(!reverted.contains("other"), "{reverted}");
     let listed = tool.expect(&["get", "app/", "--prefix", "--keys-only"]);
     assert_eq!(listed, "app/config/a\n\napp/config/b\n\napp/config/leased\n\n");
     assert_ends(
@@ -91,6 +91,9 @@ fn keys_that_have_changed_since_are_listed_and_left_alone() {
             "! k/a  (was also changed by revision 7)\n! k/b  (was also changed by revision 9)\n+ k/d\n",
         );
         assert_eq!(tool.expect(&["get", "k/", "--prefix"]), "k/a\n2\nk/c\n1\nk/d\n1\n");
+        // No single revision has the keys of both deletions.
+        let refused = tool.run(&["kv", "restore", "k/", "--before-delete"]);
+        assert!(refused.code == 1 && !text(&refused).contains("--rev"), "{}", text(&refused));
 
         // Revision 13 lies between the reverted ones.
         run_lines(tool, &["put k/d 2", "put k/d 3", "put k/d 4"]);
@@ -172,7 +175,7 @@ fn a_time_selects_a_revision() {
     assert_eq!(rows(&tool, &["app/", "--since", &format_rfc3339(SystemTime::now())]).len(), 1);
     tool.expect(&["compact", "3"]);
     assert_ends(&at(&times[1]), 8, "restoring revision 3,");
-    assert_ends(&at(&times[0]), 1, "the history does not reach back to");
+    assert_ends(&at(&times[0]), 1, "the history is not known to reach back to");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -221,4 +224,28 @@ fn a_revert_fails_if_the_rules_for_leases_keep_it_from_its_work() {
     run_lines(&tool, &["put a good", &first, &second]);
     assert_ends(&tool.run(&["kv", "revert", "3", "--yes"]), 1, "! a  (got or lost a lease");
     assert_ends(&tool.run(&["kv", "revert", "4", "--yes"]), 1, "all keys are skipped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revert_takes_back_a_key_that_was_deleted_during_its_writes() {
+    let (member, tool) = block_in_place(|| start(&[]));
+    let relay = Relay::start(&member.endpoint()).await;
+    block_in_place(|| {
+        tool.run_with_input(&["kv", "import", "-", "--yes"], &keys(2000, 1));
+        tool.expect(&["del", "ci/", "--prefix"]);
+        tool.expect(&["limit", "set", "--prefix=ci/", "--writes=1"]);
+        let mut revert = etcdctl(&relay.endpoint()).spawn(&["kv", "revert", "18", "--yes"]);
+        until_blocking(TIMEOUT, || {
+            ensure(!tool.expect(&["get", "ci/", "--prefix"]).is_empty(), "no key")
+        });
+        relay.set(RelayMode::Silence);
+        // The last key in the order of the writes.
+        run_lines(&tool, &["limit remove --prefix=ci/", "put ci/999 v", "del ci/999"]);
+        relay.set(RelayMode::Pass);
+        assert_eq!(revert.wait(TIMEOUT).code(), Some(1), "{}", revert.last_lines(5));
+        assert!(
+            String::from_utf8_lossy(&revert.stdout()).contains("! ci/999  (was deleted by another")
+        );
+        until_keys(&tool, "ci/", 1999);
+    });
 }

@@ -140,6 +140,8 @@ impl Revert {
 /// A run that has met concurrent writers and a fault.
 struct Disturbed {
     code: Option<i32>,
+    /// Whether the command has got all its responses, and has not been interrupted.
+    is_complete: bool,
     events: Vec<Event>,
     /// The revisions of the test's own writes. All others are the command's.
     others: Vec<i64>,
@@ -209,22 +211,23 @@ impl World {
 
         let planned = events.clone();
         let run = self.disturb(&args, b"").await;
+        // No comparison can tell that a key was created and deleted again, so the command creates
+        // it, and then takes that back.
+        let mut revived = BTreeSet::new();
         for event in run.events {
-            if !run.others.contains(&event.1) {
-                // No comparison can tell that a key was created and deleted again.
-                let is_absent = |events: &[Event]| {
-                    events.iter().rfind(|it| it.0 == event.0).unwrap().2.is_none()
-                };
-                let seen =
-                    if is_absent(&planned) && is_absent(&events) { &planned } else { &events };
-                assert!(
-                    revert.model(&event.0, seen) == Some((event.0.clone(), 0, event.2.clone())),
-                    "{:?} is wrong",
-                    event.0
-                );
+            let (key, write) = (&event.0, Some((event.0.clone(), 0, event.2.clone())));
+            let is_absent =
+                |events: &[Event]| events.iter().rfind(|it| it.0 == key).unwrap().2.is_none();
+            if run.others.contains(&event.1) || event.2.is_none() && revived.contains(key) {
+                revived.remove(key);
+            } else if revert.model(key, &events) != write {
+                let is_revived = is_absent(&planned) && is_absent(&events);
+                assert!(is_revived && revert.model(key, &planned) == write, "{key:?} is wrong");
+                revived.insert(key.clone());
             }
             events.push(event);
         }
+        assert!(revived.is_empty() || !run.is_complete, "{revived:?} are back");
 
         let before = self.state().await.1;
         let mut expected = before.clone();
@@ -299,13 +302,14 @@ impl World {
         }
         let is_exact = code.is_some() && !output.contains("A response was lost");
         assert!(own.is_empty() || !is_exact, "the undo lacks {own:?}:\n{output}");
-        Disturbed { code, events, others }
+        Disturbed { code, is_complete: is_exact && fault > 1, events, others }
     }
 
     async fn run_disturbed(&mut self, restore: &Restore) {
         let mut state = self.state().await.1;
         let (previewed, mut contended) = (state.clone(), BTreeSet::new());
-        let Disturbed { code, events, others } = self.disturb(&restore.args, &restore.input).await;
+        let Disturbed { code, events, others, .. } =
+            self.disturb(&restore.args, &restore.input).await;
         for (key, revision, new) in events {
             if others.contains(&revision) {
                 contended.insert(key.clone());
