@@ -144,7 +144,9 @@ fn import(invocation: &Invocation) -> Result<(), Failure> {
     let is_reached = source.header.as_ref().is_none_or(|it| it.revision <= place.now.revision);
     let has_same_id = source.cluster.map(|id| id == place.now.cluster_id);
     let is_source = has_same_id.filter(|&is_same| !is_same || is_reached);
-    let target = Target { calls: &place.calls, header: place.now, new_prefix, is_source };
+    // A proxy with a namespace cannot be told from etcd.
+    let may_have_namespace = invocation.flags.bool(LEASES.name) && !place.changes().has_stamps();
+    let target = Target { new_prefix, is_source, may_have_namespace, ..place.target() };
     let heading = match &source.header {
         Some(Header { prefix, revision, .. }) => {
             format!("importing {name}: '{}' at revision {revision}", printable(prefix))
@@ -200,7 +202,7 @@ fn copy(invocation: &Invocation) -> Result<(), Failure> {
     let again = again(&session, invocation, prefix, Some(revision))?;
     let export = (is_same && moment != Moment::Newest)
         .then(|| command_text::export(&session, prefix, revision));
-    let target = Target { calls: &to.calls, header: to.now, new_prefix, is_source: Some(is_same) };
+    let target = Target { new_prefix, is_source: Some(is_same), ..to.target() };
     Job { invocation, session: to.session, source, target, heading, again, export, reverts: false }
         .run()
 }
@@ -217,8 +219,7 @@ fn restore(invocation: &Invocation) -> Result<(), Failure> {
     let (revision, remark) = moment.find(invocation, &place)?;
     let (source, heading) =
         (place.read(revision, false)?, format!("restoring revision {revision}{remark}"));
-    let target =
-        Target { calls: &place.calls, header: place.now, new_prefix: None, is_source: Some(true) };
+    let target = place.target();
     let again = again(&session, invocation, prefix, Some(revision))?;
     let export = Some(command_text::export(&session, prefix, revision));
     Job { invocation, session: &session, source, target, heading, again, export, reverts: false }

@@ -4,6 +4,7 @@
 //! and text from users cannot add any.
 
 use std::io::IsTerminal;
+use std::sync::LazyLock;
 
 use unicode_width::UnicodeWidthStr;
 
@@ -17,7 +18,10 @@ pub(crate) fn has_escapes() -> bool {
 
 /// Whether stdout gets colors.
 pub(crate) fn is_enabled() -> bool {
-    has_escapes() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+    static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| {
+        has_escapes() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+    });
+    *IS_ENABLED
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

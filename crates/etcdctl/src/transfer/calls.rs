@@ -22,6 +22,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Calls {
     client: Client,
+    /// Those of the client.
+    endpoints: Vec<String>,
     timeout: Duration,
     is_stopped: Cell<bool>,
     /// The ID in the first response that was checked.
@@ -30,11 +32,27 @@ pub(crate) struct Calls {
 
 impl Calls {
     pub(crate) fn new(session: &Session) -> Self {
-        Calls::with(session.client(), session.command_timeout())
+        Calls {
+            client: session.client(),
+            endpoints: session.endpoints().to_vec(),
+            timeout: session.command_timeout(),
+            is_stopped: Cell::new(false),
+            cluster: Cell::new(None),
+        }
     }
 
-    pub(crate) fn with(client: Client, timeout: Duration) -> Self {
-        Calls { client, timeout, is_stopped: Cell::new(false), cluster: Cell::new(None) }
+    /// The same calls with another client of the cluster.
+    pub(crate) fn with_client(&self, client: Client) -> Self {
+        let (endpoints, cluster) = (self.endpoints.clone(), self.cluster.clone());
+        Calls { client, endpoints, timeout: self.timeout, is_stopped: Cell::new(false), cluster }
+    }
+
+    /// A client for each endpoint.
+    pub(crate) fn clients(&self, session: &Session) -> Result<Vec<Client>, Error> {
+        match &self.endpoints[..] {
+            [_] => Ok(vec![self.client.clone()]),
+            endpoints => endpoints.iter().map(|endpoint| session.client_of(endpoint)).collect(),
+        }
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -62,23 +80,32 @@ impl Calls {
         )))
     }
 
-    /// Checks the cluster of each endpoint that responds. Calls are spread over all endpoints, so
-    /// two clusters would each get a part of the keys.
+    /// Keeps the endpoints that respond, and checks their cluster. Calls are spread over the
+    /// endpoints, so two clusters would each get a part of the keys.
     pub(crate) async fn check_endpoints(
-        &self,
+        &mut self,
         session: &Session,
         prefix: &[u8],
     ) -> Result<(), Error> {
-        if session.endpoints().len() < 2 {
-            return Ok(());
+        let clients = self.clients(session)?;
+        for timeout in [PROBE_TIMEOUT, self.timeout].into_iter().filter(|_| clients.len() > 1) {
+            let probe = async |(client, endpoint): (&Client, &String)| {
+                let reply = client.range(count(prefix).serializable());
+                Some((
+                    endpoint.clone(),
+                    tokio::time::timeout(timeout, reply).await.ok()?.ok()?.header,
+                ))
+            };
+            let replies = join_all(clients.iter().zip(&self.endpoints).map(probe)).await;
+            let (endpoints, headers): (Vec<_>, Vec<_>) = replies.into_iter().flatten().unzip();
+            headers.into_iter().try_for_each(|header| self.check_cluster(header))?;
+            if !endpoints.is_empty() {
+                self.client = session.connector().client_of(&endpoints)?.with_timeout(self.timeout);
+                self.endpoints = endpoints;
+                break;
+            }
         }
-        let probe = async |endpoint: &String| {
-            let client = session.client_of(endpoint).ok()?;
-            let reply = client.range(count(prefix).serializable());
-            tokio::time::timeout(PROBE_TIMEOUT, reply).await.ok()?.ok()?.header
-        };
-        let headers = join_all(session.endpoints().iter().map(probe)).await;
-        headers.into_iter().try_for_each(|header| self.check_cluster(header))
+        Ok(())
     }
 
     /// The cluster's ID and current revision, for a user who may read only `prefix`.
@@ -122,6 +149,10 @@ impl Calls {
     /// Ends all retries.
     pub(crate) fn stop(&self) {
         self.is_stopped.set(true);
+    }
+
+    pub(crate) fn resume(&self) {
+        self.is_stopped.set(false);
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

@@ -71,7 +71,7 @@ pub(crate) struct Changes {
 
 impl Changes {
     /// Chooses the best method that an endpoint offers. `now` is from a linearizable read.
-    pub(crate) async fn open(session: &Session, prefix: &[u8], now: i64) -> Self {
+    pub(crate) async fn open(session: &Session, calls: &Calls, prefix: &[u8], now: i64) -> Self {
         let prefix = Bytes::copy_from_slice(prefix);
         // The probe starts after nearly all keys.
         let probe = ChangesRequest {
@@ -90,14 +90,8 @@ impl Changes {
                 .is_none_or(|it| is_throttled(&it)),
             Method::Watch | Method::WatchOfAllKeys => client.has_reliable_progress().await,
         };
-        let with = |client, method| Changes {
-            calls: Calls::with(client, session.command_timeout()),
-            method,
-        };
-        let clients: Vec<Client> = match session.endpoints() {
-            [_] => vec![session.client()],
-            endpoints => endpoints.iter().flat_map(|it| session.client_of(it)).collect(),
-        };
+        let with = |client, method| Changes { calls: calls.with_client(client), method };
+        let clients = calls.clients(session).unwrap_or_default();
         for method in
             [Method::Inspection, Method::Watch].into_iter().filter(|_| !clients.is_empty())
         {
@@ -108,7 +102,7 @@ impl Changes {
                 return with(client, method);
             }
         }
-        with(session.client(), Method::WatchOfAllKeys)
+        with(calls.client().clone(), Method::WatchOfAllKeys)
     }
 
     pub(crate) fn has_stamps(&self) -> bool {
@@ -153,7 +147,9 @@ impl Changes {
         loop {
             let page =
                 self.calls.retry(async |client| client.inspection().changes(request.clone()).await);
-            let page = page.await.map_err(|error| denied(&error, "read", prefix))?;
+            let page =
+                page.await.and_then(|page| self.calls.check_cluster(page.header).map(|()| page));
+            let page = page.map_err(|error| denied(&error, "read", prefix))?;
             let stamp = |revision: i64| {
                 let found = page.stamps.binary_search_by(|stamp| revision.cmp(&stamp.revision));
                 found.ok().map(|at| &page.stamps[at])

@@ -12,9 +12,9 @@ use super::{directory, keep_common};
 
 const FIRST_WINDOW_REVISIONS: i64 = 1_000;
 /// A window is held in memory. One with fewer changed revisions than this is followed by a wider one.
-const WINDOW_REVISIONS: usize = 20_000;
+const WINDOW_REVISIONS: usize = 10_000;
 /// A longer run is split, so that its first part can be shown at once.
-const RUN_REVISIONS_MAX: i64 = 5_000;
+const RUN_REVISIONS_MAX: i64 = 2_000;
 /// A longer pause ends a run.
 const RUN_PAUSE_MAX_MS: u64 = 10_000;
 
@@ -247,6 +247,6 @@ mod tests {
 
     #[test]
     fn a_long_run_is_split() {
-        assert_eq!(runs(&vec![("app/a", 1, "ci"); 5002]), [(4, 5003), (2, 3)]);
+        assert_eq!(runs(&vec![("app/a", 1, "ci"); 2002]), [(4, 2003), (2, 3)]);
     }
 }

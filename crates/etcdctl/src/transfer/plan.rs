@@ -46,6 +46,8 @@ pub(crate) struct Target<'a> {
     pub(crate) new_prefix: Option<&'a [u8]>,
     /// Whether the source is from this cluster; `None` if that is unknown.
     pub(crate) is_source: Option<bool>,
+    /// Whether a proxy may put the keys under another prefix than they had in the source.
+    pub(crate) may_have_namespace: bool,
 }
 
 #[derive(Default)]
@@ -71,9 +73,9 @@ pub(crate) async fn plan(
 ) -> Result<Plan, Failure> {
     let prefix = source.renamed_prefix(target.new_prefix);
     let replaced_bytes = source.prefix().0.len();
-    let renames = target.new_prefix.is_some_and(|new| new != source.prefix().0);
+    let renames =
+        target.may_have_namespace || target.new_prefix.is_some_and(|new| new != source.prefix().0);
     let mut progress = Progress::on_terminal("compare", Unit::Of("keys"), source.count);
-    let is_open_ended = !prefix.is_empty() && !ends_in_separator(&prefix);
     let mut existing = Existing::new(target, prefix.clone());
     let (plan, ttls) = (Plan::default(), HashMap::new());
     let mut planner = Planner { target, options, preview, plan, renames, ttls };
@@ -117,10 +119,10 @@ pub(crate) async fn plan(
             &"all keys of the source have leases and are skipped, so --delete would empty the prefix",
         ));
     }
-    if deletes && is_open_ended {
+    if deletes && !ends_in_separator(&prefix) {
         return Err(Failure::bad_args(format!(
-            "--delete needs a prefix that ends in a separator, since '{0}' matches '{0}-old/' as \
-             well as '{0}/'. Add the separator, or delete the keys with `etcdctl del`",
+            "--delete needs a prefix that ends in a separator, since '{0}' matches '{0}2/' as well \
+             as '{0}/'. Add the separator, or delete the keys with `etcdctl del`",
             printable(&prefix)
         )));
     }
@@ -132,7 +134,7 @@ struct Planner<'a> {
     options: Options,
     preview: Preview,
     plan: Plan,
-    /// Whether the keys get other names than they have in the source.
+    /// Whether the keys may get other names than they have in the source.
     renames: bool,
     /// Of leases in the destination; 0 for one that has ended.
     ttls: HashMap<i64, i64>,
@@ -184,7 +186,9 @@ impl Planner<'_> {
         current: Option<KeyValue>,
     ) -> Result<(), Failure> {
         let was_absent = entry.action() == Action::Delete;
-        if current.as_ref().map_or(was_absent, |kv| !was_absent && is_equal(kv, &entry)) {
+        // After a later deletion, an equal key may be one that a killed revert has revived.
+        let is_back = |kv: &KeyValue| !was_absent && entry.changed_at == 0 && is_equal(kv, &entry);
+        if current.as_ref().map_or(was_absent, is_back) {
             self.plan.equal += 1;
             return Ok(());
         }

@@ -139,7 +139,7 @@ pub(crate) fn print_plan(plan: &Plan, preview: Preview) -> Result<(), Failure> {
         say("Keys with different values are kept; --overwrite replaces them.")?;
     }
     if plan.counts.of(Action::Conflict) > 0 {
-        say("To undo later changes too, add their revisions from `kv log` to the list.")?;
+        say("To undo later changes too, add their revisions to the list, as in `3-5,8 PREFIX`.")?;
     }
     if plan.leased > 0 {
         say("Keys that had a lease are skipped; --leases writes them with one.")?;

@@ -89,14 +89,22 @@ pub(crate) async fn read(
     Ok(reverted)
 }
 
-/// The keys that other clients have deleted, each with the revision among `own` that has created
-/// it afterwards, or 0. No comparison can tell that a missing key was created and deleted again.
+/// The keys that other clients have deleted.
+#[derive(Default)]
+pub(crate) struct Deleted {
+    /// Each with the revert's own revision that has created it afterwards, or 0.
+    pub(crate) keys: HashMap<Bytes, i64>,
+    /// Whether a compaction hides some.
+    pub(crate) is_incomplete: bool,
+}
+
+/// No comparison can tell that a missing key was created and deleted again, but the history can.
 pub(crate) async fn deleted_by_others(
     changes: &Changes,
     prefix: &[u8],
     revisions: RangeInclusive<i64>,
     own: &Revisions,
-) -> Result<HashMap<Bytes, i64>, Failure> {
+) -> Result<Deleted, Failure> {
     let (mut keys, first) = (HashMap::new(), *revisions.start());
     let mut visit = |change: Change, _: Option<&Stamp>| {
         match (own.contains(change.revision), change.after.is_some()) {
@@ -108,12 +116,9 @@ pub(crate) async fn deleted_by_others(
         }
         Ok(())
     };
-    if changes.read(prefix, revisions, false, &mut visit).await?.compacted >= first {
-        return Err(Failure::error(
-            &"the history has just been compacted, so the deletions of other clients are unknown",
-        ));
-    }
-    Ok(keys)
+    let is_incomplete =
+        changes.read(prefix, revisions, false, &mut visit).await?.compacted >= first;
+    Ok(Deleted { keys, is_incomplete })
 }
 
 fn own(change: Change) -> Entry {

@@ -85,17 +85,17 @@ pub(crate) struct Writer<'a> {
     /// Whether a key could not be written. It may be the successor of a key that is to be deleted.
     has_refusal: Cell<bool>,
     /// Keys that are known to have changed, although no comparison can tell.
-    pub(crate) changed: HashSet<Bytes>,
+    changed: HashSet<Bytes>,
     pub(crate) outcome: RefCell<Outcome>,
 }
 
 impl<'a> Writer<'a> {
-    pub(crate) fn new(calls: &'a Calls) -> Self {
+    pub(crate) fn new(calls: &'a Calls, changed: HashSet<Bytes>) -> Self {
         Writer {
             calls,
             size_max: Cell::new(BatchSize::MAX),
             has_refusal: Cell::new(false),
-            changed: HashSet::new(),
+            changed,
             outcome: RefCell::default(),
         }
     }
@@ -128,6 +128,7 @@ impl<'a> Writer<'a> {
                 progress.set(self.outcome.borrow().settled());
             }
         }
+        self.has_refusal.set(false);
         result
     }
 

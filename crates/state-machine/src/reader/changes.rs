@@ -110,8 +110,9 @@ impl Page<'_> {
         }
         let versions = entry.versions_after(Revision::new(seen, i64::MAX));
         for after in versions.take_while(|version| version.main <= self.request.max_revision) {
-            // A transaction may change a key twice.
-            if entry.at(after.main) != Some(after) {
+            let before = entry.at(after.main - 1).filter(|version| !version.is_tombstone());
+            // A transaction may change a key twice, and so leave it absent as it was.
+            if entry.at(after.main) != Some(after) || before.is_none() && after.is_tombstone() {
                 continue;
             }
             let lease = match after {
@@ -119,7 +120,6 @@ impl Page<'_> {
                 _ if self.request.keys_only && after == entry.newest => Some(entry.lease()),
                 _ => None,
             };
-            let before = entry.at(after.main - 1).filter(|version| !version.is_tombstone());
             let change = Change { key: Bytes::copy_from_slice(key), before, after, lease };
             self.bytes += key.len() as u64 + change.records().map(Version::put_bytes).sum::<u64>();
             self.changes.push(change);

@@ -3,6 +3,7 @@
 //! The value goes from one reply into the next request, so every byte of it stays as it was. It is written only if the key is still as it
 //! was when the command began.
 
+use std::collections::HashSet;
 use std::fmt::Write;
 
 use retcd_api::error::RpcError;
@@ -78,7 +79,7 @@ async fn write(
     let action = if current.is_some() { Action::Overwrite } else { Action::Create }.into();
     let (key, value) = (earlier.key.clone(), earlier.value.clone());
     let calls = Calls::new(session);
-    let writer = Writer::new(&calls);
+    let writer = Writer::new(&calls, HashSet::new());
     writer
         .write(vec![Entry { key, value, lease, action, mod_revision, ..Entry::default() }])
         .await?;

@@ -1,10 +1,8 @@
 //! What the `kv` commands that write share: plan, check, preview, ask, write and report.
 
-use std::collections::{HashMap, HashSet};
 use std::io::IsTerminal;
 use std::pin::pin;
 
-use bytes::Bytes;
 use retcd_command_line::{Exit, Failure, Invocation, write_err};
 
 use super::command_text::{self, cluster, etcdctl, with_operand};
@@ -16,7 +14,7 @@ use crate::session::Session;
 use crate::transfer::changes::Changes;
 use crate::transfer::plan::{Options, Plan, Target, plan};
 use crate::transfer::report::{self, Preview, say};
-use crate::transfer::revert::deleted_by_others;
+use crate::transfer::revert::{Deleted, deleted_by_others};
 use crate::transfer::revisions::Revisions;
 use crate::transfer::source::Source;
 use crate::transfer::writer::{Outcome, Writer};
@@ -83,9 +81,7 @@ impl Job<'_> {
             return result;
         }
 
-        let deleted = self.deleted_meanwhile(&plan, &prefix, &Revisions::default())?;
-        let (mut outcome, written) = self.write(&plan, deleted.into_keys().collect())?;
-        let written = written.and_then(|()| self.delete_revived(&plan, &prefix, &mut outcome));
+        let (outcome, written) = self.write(&plan, &prefix)?;
         let commands = self.commands(&outcome, &prefix, written.is_ok());
         if is_json {
             let mut texts = vec![("cluster", &*cluster)];
@@ -117,50 +113,6 @@ impl Job<'_> {
         Err(Failure::error(&format!("nothing was changed: {lack}{save}")))
     }
 
-    /// For a revert that creates keys, [`deleted_by_others`] since the plan.
-    fn deleted_meanwhile(
-        &self,
-        plan: &Plan,
-        prefix: &[u8],
-        own: &Revisions,
-    ) -> Result<HashMap<Bytes, i64>, Failure> {
-        if !self.reverts || plan.counts.of(Action::Create) == 0 {
-            return Ok(HashMap::new());
-        }
-        self.session.block_on(async {
-            let now = self.target.calls.header(prefix).await.map_err(|it| failure::request(&it))?;
-            let revisions = self.target.header.revision + 1..=now.revision;
-            if revisions.is_empty() || *own == Revisions::of(revisions.clone()) {
-                return Ok(HashMap::new());
-            }
-            // The member that served the plan may have failed since.
-            let changes = Changes::open(self.session, prefix, now.revision).await;
-            deleted_by_others(&changes, prefix, revisions, own).await
-        })
-    }
-
-    /// Takes back the creation of keys that another client had deleted just before.
-    fn delete_revived(
-        &self,
-        plan: &Plan,
-        prefix: &[u8],
-        outcome: &mut Outcome,
-    ) -> Result<(), Failure> {
-        let deleted = self.deleted_meanwhile(plan, prefix, &outcome.revisions)?;
-        let writer = Writer::new(self.target.calls);
-        writer.outcome.replace(std::mem::take(outcome));
-        let result =
-            deleted.into_iter().filter(|it| it.1 > 0).try_for_each(|(key, mod_revision)| {
-                let step =
-                    Entry { key, mod_revision, action: Action::Delete.into(), ..Entry::default() };
-                writer
-                    .add_conflict(&step, "was deleted by another client, and is deleted again")?;
-                self.session.block_on(writer.write(vec![step]))
-            });
-        *outcome = writer.outcome.into_inner();
-        result
-    }
-
     /// What the user may want to run next, each with its name in JSON and its label.
     fn commands(
         &self,
@@ -190,34 +142,76 @@ impl Job<'_> {
     }
 
     /// Also returns why steps are left. The first signal waits for the transactions in flight.
-    fn write(
-        &self,
-        plan: &Plan,
-        changed: HashSet<Bytes>,
-    ) -> Result<(Outcome, Result<(), Failure>), Failure> {
-        let (mut interrupts, calls) = (Interrupts::listen()?, self.target.calls);
-        let mut writer = Writer::new(calls);
-        writer.changed = changed;
+    fn write(&self, plan: &Plan, prefix: &[u8]) -> Result<(Outcome, Result<(), Failure>), Failure> {
+        let (calls, none) = (self.target.calls, Revisions::default());
+        let deleted = self.session.block_on(self.deleted_meanwhile(plan, prefix, &none))?;
+        let (mut interrupts, writer) =
+            (Interrupts::listen()?, Writer::new(calls, deleted.keys.into_keys().collect()));
+        let interrupted = || Err(Failure::new(Exit::Interrupted, "interrupted"));
+        let write = async {
+            let written = writer.apply(plan).await;
+            let is_finished = writer.outcome.borrow().settled() == plan.counts.writes();
+            calls.resume();
+            let checked = self.delete_revived(plan, prefix, &writer).await;
+            written.and(if is_finished { checked } else { interrupted() })
+        };
         let result = self.session.block_on(async {
-            let mut writing = pin!(writer.apply(plan));
+            let mut writing = pin!(write);
             tokio::select! {
                 result = &mut writing => return result,
                 () = interrupts.next() => calls.stop(),
             }
             tokio::select! {
-                _ = writing => {}
-                () = interrupts.next() => {}
+                result = writing => result.or_else(|_| interrupted()),
+                () = interrupts.next() => interrupted(),
             }
-            Ok(())
         });
-        let outcome = writer.outcome.into_inner();
-        let result = match result {
-            Ok(()) if outcome.settled() < plan.counts.writes() => {
-                Err(Failure::new(Exit::Interrupted, "interrupted"))
-            }
-            result => result,
-        };
-        Ok((outcome, result))
+        Ok((writer.outcome.into_inner(), result))
+    }
+
+    /// For a revert that creates keys, what other clients have deleted since the plan.
+    async fn deleted_meanwhile(
+        &self,
+        plan: &Plan,
+        prefix: &[u8],
+        own: &Revisions,
+    ) -> Result<Deleted, Failure> {
+        if !self.reverts || plan.counts.of(Action::Create) == 0 {
+            return Ok(Deleted::default());
+        }
+        let now = self.target.calls.header(prefix).await.map_err(|it| failure::request(&it))?;
+        let revisions = self.target.header.revision + 1..=now.revision;
+        if revisions.is_empty() || *own == Revisions::of(revisions.clone()) {
+            return Ok(Deleted::default());
+        }
+        // The member that served the plan may have failed since.
+        let changes = Changes::open(self.session, self.target.calls, prefix, now.revision).await;
+        deleted_by_others(&changes, prefix, revisions, own).await
+    }
+
+    /// Takes back the creation of keys that another client had deleted just before.
+    async fn delete_revived(
+        &self,
+        plan: &Plan,
+        prefix: &[u8],
+        writer: &Writer<'_>,
+    ) -> Result<(), Failure> {
+        let own = writer.outcome.borrow().revisions.clone();
+        let deleted = self.deleted_meanwhile(plan, prefix, &own).await?;
+        for (key, mod_revision) in deleted.keys.into_iter().filter(|it| it.1 > 0) {
+            let step =
+                Entry { key, mod_revision, action: Action::Delete.into(), ..Entry::default() };
+            writer.add_conflict(&step, "was deleted by another client, and is deleted again")?;
+            // Only a second signal ends this.
+            self.target.calls.resume();
+            writer.write(vec![step]).await?;
+        }
+        if deleted.is_incomplete {
+            return Err(Failure::error(
+                &"a compaction hides whether another client had deleted a created key meanwhile",
+            ));
+        }
+        Ok(())
     }
 }
 

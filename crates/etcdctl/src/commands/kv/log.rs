@@ -296,7 +296,10 @@ pub(super) fn describe(run: &Run) -> String {
 /// An object that is left open for further fields.
 pub(super) fn run_json(run: &Run, prefix: &[u8], revert: Option<&str>) -> String {
     let mut text = json::object(|fields| {
-        fields.string("revisions", &String::from_utf8_lossy(&operand_of(run, prefix)));
+        fields.string_unless_empty(
+            "revisions",
+            str::from_utf8(&operand_of(run, prefix)).unwrap_or(""),
+        );
         fields.json("first_revision", run.first);
         fields.json("last_revision", run.last);
         if let Some(stamp) = &run.stamp {

@@ -9,6 +9,7 @@ use super::command_text::with_operand;
 use crate::session::Session;
 use crate::transfer::calls::{Calls, denied};
 use crate::transfer::changes::Changes;
+use crate::transfer::plan::Target;
 use crate::transfer::source::{Scan, Source};
 
 pub(super) struct Place<'a> {
@@ -21,7 +22,7 @@ pub(super) struct Place<'a> {
 
 impl<'a> Place<'a> {
     pub(super) fn open(session: &'a Session, prefix: &'a [u8]) -> Result<Self, Failure> {
-        let calls = Calls::new(session);
+        let mut calls = Calls::new(session);
         let now = session.block_on(async {
             calls.check_endpoints(session, prefix).await?;
             calls.first_header(prefix).await
@@ -30,7 +31,18 @@ impl<'a> Place<'a> {
     }
 
     pub(super) fn changes(&self) -> Changes {
-        self.session.block_on(Changes::open(self.session, self.prefix, self.now.revision))
+        self.session.block_on(Changes::open(
+            self.session,
+            &self.calls,
+            self.prefix,
+            self.now.revision,
+        ))
+    }
+
+    /// As the destination of its own keys.
+    pub(super) fn target(&self) -> Target<'_> {
+        let (calls, header) = (&self.calls, self.now);
+        Target { calls, header, new_prefix: None, is_source: Some(true), may_have_namespace: false }
     }
 
     pub(super) fn header_at(&self, revision: i64) -> Header {

@@ -8,7 +8,6 @@ use super::flags::{DRY_RUN, LEASES, YES, words};
 use super::place::Place;
 use crate::print::printable;
 use crate::session::Session;
-use crate::transfer::plan::Target;
 use crate::transfer::report;
 use crate::transfer::revert::{self, Reverted};
 use crate::transfer::revisions::Revisions;
@@ -69,8 +68,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         [_] => command_text::export(&session, source.common_prefix(), 1.max(first - 1)),
         _ => command_text::snapshot(&session),
     });
-    let target =
-        Target { calls: &place.calls, header: place.now, new_prefix: None, is_source: Some(true) };
+    let target = place.target();
     Job { invocation, session: &session, source, target, heading, again, export, reverts: true }
         .run()
 }

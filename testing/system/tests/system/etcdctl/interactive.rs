@@ -381,7 +381,8 @@ fn a_revert_keeps_a_deletion_that_was_made_during_its_question() {
         tool.expect(&line.split(' ').collect::<Vec<_>>());
     }
     terminal.keys(&format!("y{ENTER}"));
-    terminal.expect("the history has just been compacted");
+    terminal.expect("a compaction hides whether");
+    assert_eq!(terminal.wait().code(), Some(1));
 }
 
 #[test]

@@ -196,6 +196,39 @@ fn endpoints_of_two_clusters_are_refused_before_the_first_write() {
 }
 
 #[test]
+fn an_endpoint_that_is_silent_at_the_start_is_not_used() {
+    let ((first, here), (mut second, there)) = (start(&[]), start(&[]));
+    let both = etcdctl(&format!("{},{}", first.endpoint(), second.endpoint()));
+    here.expect(&["limit", "set", "--prefix=ci/", "--writes=1"]);
+    second.process().pause();
+    let mut import = both.spawn(&["kv", "import", "-", "--yes"]);
+    import.send_all(&keys(2000, 1));
+    import.expect(" equal,", TIMEOUT);
+    second.process().resume();
+    // The import has time to connect to the other cluster.
+    until_blocking(TIMEOUT, || {
+        let count = here.expect(&["get", "ci/", "--prefix", "--keys-only"]).matches("ci/").count();
+        ensure(count > 3 * 128, "too few keys")
+    });
+    here.expect(&["limit", "remove", "--prefix=ci/"]);
+    assert!(import.wait(TIMEOUT).success(), "{}", import.last_lines(5));
+    until_keys(&there, "ci/", 0);
+}
+
+#[test]
+fn an_import_shares_no_lease_where_a_namespace_is_possible() {
+    on_retcd_and_etcd(|_, tool| {
+        let lease = grant(tool);
+        tool.expect(&["put", "app/a", "1", "--lease", &lease]);
+        let export = tool.expect(&["kv", "export", "app/"]);
+        tool.expect(&["del", "app/a"]);
+        tool.run_with_input(&["kv", "import", "-", "--leases", "--yes"], export.as_bytes());
+        let is_member_of_retcd = tool.run(&["history", "app/a"]).code == 0;
+        assert_eq!(lease_of(tool, "app/a").unwrap() == lease, is_member_of_retcd);
+    });
+}
+
+#[test]
 fn deletions_come_last_when_the_member_splits_a_transaction() {
     let (_member, tool) = start(&["--max-txn-ops=1"]);
     tool.expect(&["put", "new/z", "1"]);

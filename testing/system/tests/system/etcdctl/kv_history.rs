@@ -247,5 +247,9 @@ async fn a_revert_takes_back_a_key_that_was_deleted_during_its_writes() {
             String::from_utf8_lossy(&revert.stdout()).contains("! ci/999  (was deleted by another")
         );
         until_keys(&tool, "ci/", 1999);
+
+        // As if the revert had been killed before it could delete the key.
+        tool.expect(&["put", "ci/999", "v"]);
+        assert_ends(&tool.run(&["kv", "revert", "18", "--yes"]), 1, "! ci/999  (was also changed");
     });
 }

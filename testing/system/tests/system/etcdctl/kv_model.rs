@@ -140,7 +140,7 @@ impl Revert {
 /// A run that has met concurrent writers and a fault.
 struct Disturbed {
     code: Option<i32>,
-    /// Whether the command has got all its responses, and has not been interrupted.
+    /// Whether the command has got all its responses, and has not been killed.
     is_complete: bool,
     events: Vec<Event>,
     /// The revisions of the test's own writes. All others are the command's.
@@ -302,7 +302,7 @@ impl World {
         }
         let is_exact = code.is_some() && !output.contains("A response was lost");
         assert!(own.is_empty() || !is_exact, "the undo lacks {own:?}:\n{output}");
-        Disturbed { code, is_complete: is_exact && fault > 1, events, others }
+        Disturbed { code, is_complete: is_exact, events, others }
     }
 
     async fn run_disturbed(&mut self, restore: &Restore) {
