@@ -53,7 +53,7 @@ pub fn is_terminal() -> bool {
 
 static IS_TERMINAL_RESERVED: AtomicBool = AtomicBool::new(false);
 
-/// Keeps progress off a terminal that is also stdout. `kubectl exec -t … >FILE` saves both streams.
+/// Keeps progress off a terminal that is also stdout: `kubectl exec -t >FILE` saves both.
 pub fn reserve_terminal_for_data() {
     let is_shared = is_terminal() && std::io::stderr().is_terminal();
     IS_TERMINAL_RESERVED.store(is_shared, Ordering::Relaxed);

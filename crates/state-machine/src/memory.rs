@@ -101,7 +101,7 @@ impl Store {
 
     /// Counts both branches.
     fn growth_by_txn(&self, txn: &pb::TxnRequest, bytes_max: u64) -> Growth {
-        // Without comparisons a transaction succeeds. etcdctl tests permissions in the other branch.
+        // Without comparisons, only the first branch runs. etcdctl tests permissions in the other.
         let failure = if txn.compare.is_empty() { &[][..] } else { &txn.failure };
         let parts = txn.success.iter().chain(failure).map(|op| match &op.request {
             Some(Request::RequestPut(put)) => self.growth_by_put(put),

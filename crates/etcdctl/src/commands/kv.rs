@@ -4,6 +4,7 @@
 //! [`crate::transfer`].
 
 mod apply;
+mod before_delete;
 mod command_text;
 mod flags;
 mod log;

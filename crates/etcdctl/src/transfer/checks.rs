@@ -10,7 +10,7 @@ use super::plan::Plan;
 use crate::failure;
 use crate::print::{printable, size};
 
-/// A member adds writes that it has not flushed to the size of its file, even if that has free pages.
+/// A member adds its unflushed writes to the size of its file, even if that has free pages.
 const UNFLUSHED_BYTES: i64 = 48 << 20;
 
 /// Fails unless the user may write from the plan's first key to its last. Writes nothing: members

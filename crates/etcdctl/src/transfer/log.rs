@@ -11,7 +11,7 @@ use super::changes::{Change, Changes, Earlier};
 use super::{directory, keep_common};
 
 const FIRST_WINDOW_REVISIONS: i64 = 1_000;
-/// A window is held in memory. One with fewer changed revisions than this is followed by a wider one.
+/// A window is held in memory. After one with fewer changed revisions, the next is wider.
 const WINDOW_REVISIONS: usize = 10_000;
 /// A longer run is split, so that its first part can be shown at once.
 const RUN_REVISIONS_MAX: i64 = 2_000;

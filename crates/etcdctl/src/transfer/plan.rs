@@ -20,7 +20,7 @@ use crate::failure;
 use crate::pages::Pages;
 use crate::print::printable;
 
-/// The revisions, the version and the lease of a stored key, its encryption and its place in a page.
+/// The revisions, version and lease of a stored key, its encryption, and its place in a page.
 const RECORD_OVERHEAD_BYTES: u64 = 96;
 const PAGE_BYTES: u64 = 4096;
 /// etcd fills a page to 90%.

@@ -110,7 +110,7 @@ pub(crate) async fn deleted_by_others(
         match (own.contains(change.revision), change.after.is_some()) {
             (false, false) => drop(keys.insert(change.key.to_vec().into(), 0)),
             (true, true) => {
-                keys.get_mut(&change.key).into_iter().for_each(|it| *it = change.revision)
+                keys.entry(change.key).and_modify(|it| *it = change.revision);
             }
             (false, true) | (true, false) => {}
         }

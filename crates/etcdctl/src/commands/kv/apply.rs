@@ -153,7 +153,8 @@ impl Job<'_> {
             let is_finished = writer.outcome.borrow().settled() == plan.counts.writes();
             calls.resume();
             let checked = self.delete_revived(plan, prefix, &writer).await;
-            written.and(if is_finished { checked } else { interrupted() })
+            written?;
+            if is_finished { checked } else { interrupted() }
         };
         let result = self.session.block_on(async {
             let mut writing = pin!(write);
