@@ -215,6 +215,8 @@ fn plain_arguments() {
         Inspection::conditions(&any(), any());
         Inspection::decode(&any(), any());
         Inspection::history(&any(), any());
+        Inspection::changes(&any(), any());
+        Client::has_reliable_progress(&any());
         Inspection::kinds(&any());
         Inspection::limits(&any());
         Inspection::load(&any());

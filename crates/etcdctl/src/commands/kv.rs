@@ -145,7 +145,7 @@ fn import(invocation: &Invocation) -> Result<(), Failure> {
     let is_reached = source.header.as_ref().is_none_or(|it| it.revision <= place.now.revision);
     let has_same_id = source.cluster.map(|id| id == place.now.cluster_id);
     let is_source = has_same_id.filter(|&is_same| !is_same || is_reached);
-    // A proxy with a namespace cannot be told from etcd.
+    // A proxy with a namespace looks like etcd.
     let may_have_namespace = invocation.flags.bool(LEASES.name) && !place.changes().has_stamps();
     let target = Target { new_prefix, is_source, may_have_namespace, ..place.target() };
     let heading = match &source.header {

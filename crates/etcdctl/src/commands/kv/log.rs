@@ -175,7 +175,11 @@ impl Output<'_> {
             true,
             &mut visit,
         ))?;
-        if earlier.compacted >= run.first { Err(place.compacted(run.first - 1)) } else { Ok(()) }
+        if earlier.compacted >= run.first {
+            return Err(place.compacted(run.first - 1));
+        }
+        // Each row takes a call.
+        self.out.flush()
     }
 
     fn remark(&mut self, text: &str) -> Result<(), Failure> {
