@@ -45,10 +45,10 @@ def readme(lab: Lab) -> None:
     server, client, tests = README.under("Run")
     host.type(f"({server.commands}) &")
     wait_until("the console is served", lambda: host.succeeds("curl --fail http://localhost:2379/console/"))
-    assert host.type(client.commands).endswith("greeting\nhello\n")
     host.type("PATH=$PWD/target/release:$PATH")
     for example in transcript.examples(*README.under("retcd", language="console")):
         transcript.assert_resembles(example.output, host.type(example.command))
+    assert host.type(client.commands).endswith("greeting\nhello\n")
     assert tests.commands.strip() in (REPOSITORY / ".ci/run").read_text(), "CI does not run the README's test command"
 
 
