@@ -127,7 +127,7 @@ impl Job<'_> {
             let log = with_operand(&etcdctl(self.session, "log"), prefix, &since);
             commands.push((
                 "in_doubt",
-                "A response was lost, so an undo may miss some writes. To find them",
+                "A write is unconfirmed, so an undo may miss some writes. To find them",
                 log,
             ));
         }

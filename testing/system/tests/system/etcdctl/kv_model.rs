@@ -300,7 +300,7 @@ impl World {
                 );
             }
         }
-        let is_exact = code.is_some() && !output.contains("A response was lost");
+        let is_exact = code.is_some() && !output.contains("A write is unconfirmed");
         assert!(own.is_empty() || !is_exact, "the undo lacks {own:?}:\n{output}");
         Disturbed { code, is_complete: is_exact, events, others }
     }
