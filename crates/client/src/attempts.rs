@@ -11,13 +11,13 @@ use retcd_api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, LeaseRe
 use tokio::time::Instant;
 
 use crate::backoff::{BACKOFF, jittered};
-use crate::balancer::{Pick, Route};
-use crate::error::{Failure, internal, is_unavailable};
-use crate::http2::{
+use crate::connection::balancer::{Pick, Route};
+use crate::connection::http2::{
     Call, Connection, FRAME_BYTES, Failover, First, Metadata, Payload, Reading, Request,
 };
+use crate::connection::responses::{Responses, decode};
+use crate::error::{Failure, is_unavailable};
 use crate::identity::{Credentials, TOKEN_SPREAD, is_about_token};
-use crate::responses::Responses;
 use crate::{Client, Error, Outcome};
 
 /// Answers of `Unavailable` after which a call fails; as in etcd's client.
@@ -412,11 +412,6 @@ impl Client {
         let text = format!("trying to send message larger than max ({size} vs. {max})");
         Err(Error::Rpc(RpcError::other(Code::ResourceExhausted, text)))
     }
-}
-
-/// Decodes the message of an answer.
-pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Failure> {
-    T::decode(message).map_err(|error| internal(&format!("the answer cannot be decoded: {error}")))
 }
 
 /// The state of a call across its attempts and logins.

@@ -7,14 +7,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::balancer::Balancer;
-use crate::dial::{Io, OwnDial};
-use crate::http2::CustomMetadata;
-use crate::hub::Hubs;
+use crate::connection::balancer::Balancer;
+use crate::connection::dial::OwnDial;
+use crate::connection::http2::CustomMetadata;
+use crate::connection::io::Io;
+use crate::connection::tls::Tls;
 use crate::identity::{Credentials, Identity};
+use crate::lease::renewals::Renewals;
 use crate::ordering::Order;
-use crate::renewals::Renewals;
-use crate::tls::Tls;
+use crate::watch::hub::Hubs;
 use crate::{Error, RpcError};
 
 /// How to reach a cluster. The defaults are those of etcdctl. [`Builder`] knows further settings.
@@ -105,7 +106,7 @@ pub struct Client {
     /// The streams that renewals of leases share.
     pub(crate) renewals: Arc<Renewals>,
     #[cfg(feature = "concurrency")]
-    pub(crate) holdings: Arc<crate::shutdown::Holdings>,
+    pub(crate) holdings: Arc<crate::lease::shutdown::Holdings>,
 }
 
 /// A client under construction.

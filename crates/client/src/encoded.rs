@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 
 use crate::attempts::{AUTHENTICATE, Retry};
-use crate::http2::{Call, Encoded, Reading};
-use crate::lease::{LEASE_GRANT, LEASE_REVOKE};
+use crate::connection::http2::{Call, Encoded, Reading};
+use crate::lease::calls::{LEASE_GRANT, LEASE_REVOKE};
 use crate::lock::OBSERVE;
 use crate::{Client, Error};
 

@@ -14,8 +14,8 @@ use retcd_api::etcdserverpb::{
 use tokio::time::Instant;
 
 use crate::attempts::Retry;
+use crate::connection::responses::TimedResponses;
 use crate::namespace::{AddNamespace, RemoveNamespace};
-use crate::responses::TimedResponses;
 use crate::{Client, Error, txn};
 
 impl Client {

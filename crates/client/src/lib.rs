@@ -1,19 +1,11 @@
 //! The client library: typed calls to an etcd cluster over several endpoints.
 //!
 //! ```text
-//!   concurrency   naming   leasing  mirror          locks and elections, service discovery, caches
-//!          \          \      /       /
-//!   kv  pages  txn  watch  lease  auth  cluster  maintenance  lock      one file per gRPC service
-//!                │         │
-//!               hub    renewals    streams for all watches and leases of a client
-//!                │
-//!             attempts             deadline, authentication, size limit, retries
-//!                │
-//!             balancer             connections, their health, and which one gets the next attempt
-//!                │
-//!              http2               frames, windows, streams
-//!                │
-//!            dial  tls             TCP or unix sockets, encryption
+//!   concurrency/  naming/                     locks, elections and queues; service discovery
+//!   watch/  lease/                            streams that resume, mirrors, renewals
+//!   kv  pages  txn  auth  cluster  lock …     one file per gRPC service
+//!   attempts                                  deadline, authentication, size limit, retries
+//!   connection/                               dialing, HTTP/2, and the balancer
 //! ```
 //!
 //! A [`Client`] is cheap to clone; clones share the connections. Calls go round robin to the
@@ -63,96 +55,73 @@
 #![warn(missing_docs)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod addresses;
 mod attempts;
 mod auth;
 mod backoff;
-mod balancer;
 #[cfg(feature = "blocking")]
 pub mod blocking;
-mod cached_mirror;
 mod client;
 mod cluster;
 #[cfg(feature = "concurrency")]
 pub mod concurrency;
 mod connect_failure;
-mod dial;
+mod connection;
 mod encoded;
 mod endpoints;
 mod error;
 mod history;
-mod http2;
-mod hub;
 mod identity;
 mod inspection;
 mod into_bytes;
 #[cfg(feature = "json")]
 pub mod json;
 mod kv;
-mod leader;
 mod lease;
-mod lease_id;
-#[cfg(feature = "concurrency")]
-mod leasing;
 mod lock;
 mod maintenance;
 mod metadata;
-mod mirror;
 mod namespace;
 #[cfg(feature = "naming")]
 pub mod naming;
 mod ordering;
 mod pages;
-mod proxy;
-mod renewals;
 mod request;
-mod responses;
 mod running;
-#[cfg(feature = "concurrency")]
-mod shutdown;
-#[cfg(feature = "srv")]
-mod srv;
-mod subscription;
 mod task;
 mod timer;
-#[cfg(feature = "tls")]
-mod tls;
-#[cfg(not(feature = "tls"))]
-#[path = "no_tls.rs"]
-mod tls;
 mod txn;
 mod watch;
 
-pub use cached_mirror::{CachedMirror, MirrorChange, MirrorChanges};
 pub use client::{Builder, Client, Config};
 pub use cluster::{Consistency, Suffrage};
+#[cfg(feature = "concurrency")]
+pub use concurrency::leasing::Leasing;
 pub use connect_failure::{ConnectFailure, ConnectFailureKind};
+#[doc(hidden)]
+pub use connection::fuzz_addresses;
+#[cfg(feature = "srv")]
+pub use connection::srv::srv_endpoints;
+#[cfg(feature = "tls")]
+pub use connection::tls::Tls;
 pub use encoded::EncodedStream;
 pub use endpoints::EndpointSync;
 pub use error::{Error, Outcome};
 pub use inspection::Inspection;
 pub use into_bytes::IntoBytes;
 pub use kv::{RangeStream, from_key_range, prefix_end, prefix_range};
-pub use lease::{KeepAlive, Lease};
-pub use lease_id::{LeaseId, Ttl};
-#[cfg(feature = "concurrency")]
-pub use leasing::Leasing;
+pub use lease::calls::{KeepAlive, Lease};
+pub use lease::id::{LeaseId, Ttl};
 pub use lock::LeaderStream;
 pub use maintenance::Snapshot;
-#[allow(deprecated, reason = "programs that name the old type still compile")]
-pub use mirror::Base;
-pub use mirror::Mirror;
 pub use pages::RangePages;
-#[doc(hidden)]
-pub use proxy::fuzz_addresses;
 pub use request::{Compact, Delete, Get, Put, Watch};
-#[cfg(feature = "srv")]
-pub use srv::srv_endpoints;
-pub use subscription::Subscription;
-#[cfg(feature = "tls")]
-pub use tls::Tls;
 pub use txn::{Condition, Txn, compare, key, keys_with_prefix};
-pub use watch::{Watcher, cancellation, is_progress_notify};
+pub use watch::cached_mirror::{CachedMirror, MirrorChange, MirrorChanges};
+#[allow(deprecated, reason = "programs that name the old type still compile")]
+pub use watch::mirror::Base;
+pub use watch::mirror::Mirror;
+pub use watch::subscription::Subscription;
+pub use watch::watcher::{Watcher, cancellation, is_progress_notify};
 
 pub use bytes;
 pub use prost;

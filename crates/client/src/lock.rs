@@ -17,7 +17,7 @@ use retcd_api::v3electionpb::{
 use retcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 use crate::attempts::Retry;
-use crate::responses::Responses;
+use crate::connection::responses::Responses;
 use crate::running::Running;
 use crate::{Client, Error, IntoBytes, KeyValue, LeaseId, namespace};
 

@@ -17,7 +17,7 @@ use retcd_api::retcdpb::{Limit, SetLimitRequest, SetLimitResponse};
 use tokio::time::Instant;
 
 use crate::attempts::Retry;
-use crate::responses::TimedResponses;
+use crate::connection::responses::TimedResponses;
 use crate::{Client, Error};
 
 impl Client {

@@ -22,7 +22,7 @@ use super::lock_queue::{Joined, LockQueue};
 use super::queue_requests::{self, Found, Place};
 use super::requests::Requests;
 use super::session::{Liveness, Session};
-use crate::shutdown::PendingWork;
+use crate::lease::shutdown::PendingWork;
 use crate::{Client, Error, Get, Watch};
 
 /// The pause after a failed search for a late key.

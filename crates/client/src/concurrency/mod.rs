@@ -29,6 +29,7 @@ use retcd_api::error::RpcError;
 mod barrier;
 mod election;
 mod key_owner;
+pub(crate) mod leasing;
 mod lock_queue;
 mod mutex;
 mod queue;

@@ -18,7 +18,7 @@ use super::key_owner::KeyOwners;
 use super::requests::Requests;
 use crate::history::Seen;
 use crate::identity::is_about_token;
-use crate::shutdown::Held;
+use crate::lease::shutdown::Held;
 use crate::{Client, Error, KeepAlive, LeaseId, ResponseHeader, Ttl, namespace};
 
 /// Default time to live of a session's lease in seconds; as in etcd's Go package.
@@ -63,7 +63,7 @@ struct Shared {
     runtime: Handle,
     key_owners: KeyOwners,
     newest_write: Arc<NewestWrite>,
-    /// The session's number among the client's [holdings](crate::shutdown::Holdings).
+    /// The session's number among the client's [holdings](crate::lease::shutdown::Holdings).
     number: u64,
     /// Whether the lease was granted elsewhere, so that it may have other users.
     is_adopted: bool,

@@ -15,7 +15,7 @@ use tonic::body::Body;
 use tower_service::Service;
 
 use super::pool::Picker;
-use crate::http2::timeout_value;
+use crate::connection::http2::timeout_value;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -221,7 +221,7 @@ mod tests {
     use super::super::pool::{Pool, Target};
     use super::super::{Policy, ServiceChannel};
     use super::*;
-    use crate::dial::{Address, Dialer};
+    use crate::connection::dial::{Address, Dialer};
 
     /// Reads one request, sends GOAWAY with this last stream ID, and returns the request's data.
     async fn go_away(listener: &TcpListener, last_stream: u8) -> Vec<u8> {

@@ -17,7 +17,8 @@ use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint as Destination};
 use tower_service::Service;
 
-use crate::dial::{Dialer, Io};
+use crate::connection::dial::Dialer;
+use crate::connection::io::Io;
 use crate::error::innermost;
 
 #[derive(Debug, Clone)]

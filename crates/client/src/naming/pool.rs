@@ -20,7 +20,7 @@ use tonic::transport::Endpoint as Destination;
 use super::Policy;
 use super::connection::Connection;
 use crate::backoff::exponential;
-use crate::dial::Dialer;
+use crate::connection::dial::Dialer;
 use crate::task::Task;
 
 /// The longest pause before an endpoint is dialed again.

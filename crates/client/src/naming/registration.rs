@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use super::{Endpoint, Endpoints, Error};
 use crate::backoff::exponential;
 use crate::concurrency::{Session, next_event};
-use crate::dial::Address;
+use crate::connection::dial::Address;
 use crate::{Client, Get, Put, RpcError, Ttl, Txn, Watch};
 
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);

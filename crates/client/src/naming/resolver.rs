@@ -21,9 +21,9 @@ use super::call::call;
 use super::pool::{Picker, Pool, Target};
 use super::{Endpoint, EndpointWatch, Endpoints, Error, Update};
 use crate::Client;
-use crate::dial::{Address, Dialer};
+use crate::connection::dial::{Address, Dialer};
+use crate::connection::tls::Tls;
 use crate::task::Task;
-use crate::tls::Tls;
 
 /// Pause after an error that ended the watch, such as a permission that was taken away.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

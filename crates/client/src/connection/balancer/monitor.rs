@@ -1,0 +1,256 @@
+//! The monitor of a connection: detects a member that hangs or is cut off, and moves calls away.
+//!
+//! HTTP/2 pings cannot do this: a member without a quorum answers them, and etcd closes connections
+//! that ping often. So the monitor sends a *probe*, a linearizable call that needs no permission.
+//! It probes when a call is slow or was abandoned, and periodically while a watch is open. Calls
+//! need no timer of their own.
+//!
+//! After a late or refused probe, new calls avoid the connection. Its open reads and watches fail
+//! over only after another connection has passed a later probe, so a slow network or a lost quorum
+//! moves nothing. Writes stay, because they may still be applied. If no connection is healthy, the
+//! monitor also [dials its endpoint again](super::replacement).
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::probe::{Probe, identify};
+use super::slot::{Health, Link, Redial, Slot};
+use super::source::Connected;
+use super::{Balancer, ELECTION_WAIT, replacement};
+use crate::backoff::exponential;
+use crate::connection::addresses::Claim;
+use crate::connection::http2::{Connection, Failover};
+
+/// A call is slow when it stays unanswered for one whole tick.
+const TICK: Duration = Duration::from_millis(250);
+/// The interval of probes for watches, long calls and unhealthy endpoints.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// A probe is late after this time plus twice the duration of the last timely one.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// The interval at which an unhealthy endpoint looks for a healthy one.
+const FAILOVER_TICK: Duration = Duration::from_millis(100);
+/// A connection that receives this much within [`PATIENCE`] may only be congested. Responses that
+/// have started then stay on it.
+const BUSY_BYTES: u64 = 16 << 10;
+/// So does a connection that pauses for less than this inside a message. On a slow link the probe
+/// waits behind the message, which would otherwise start again on one connection after another.
+const MESSAGE_PAUSE_MAX: Duration = Duration::from_millis(2500);
+
+pub(super) struct Monitor<'a> {
+    slot: &'a Arc<Slot>,
+    connection: &'a Arc<Connection>,
+    claim: &'a Claim,
+    balancer: &'a Weak<Balancer>,
+}
+
+impl<'a> Monitor<'a> {
+    pub(super) fn new(
+        slot: &'a Arc<Slot>,
+        connected: &'a Connected,
+        balancer: &'a Weak<Balancer>,
+    ) -> Self {
+        Monitor { slot, connection: &connected.connection, claim: &connected.claim, balancer }
+    }
+
+    /// Runs until the connection accepts no more calls, or is no longer needed.
+    pub(super) async fn run(&self) {
+        tokio::select! {
+            reason = self.connection.closed() => {
+                tracing::info!(endpoint = self.slot.source.name, reason, "connection closed");
+                // A draining connection is not monitored, so its watches must leave.
+                self.connection.fail_over(|failover, _, _| failover == Failover::Watch);
+            }
+            () = self.until_removed() => {}
+            () = self.probe_until_outdated() => {}
+        }
+    }
+
+    /// The client's other slots.
+    fn others(&self) -> Vec<Arc<Slot>> {
+        let list = self.balancer.upgrade().map_or_default(|balancer| balancer.list());
+        list.iter().filter(|other| !Arc::ptr_eq(other, self.slot)).cloned().collect()
+    }
+
+    /// Waits until the slot has left the list, and its last call has ended.
+    async fn until_removed(&self) {
+        let Some(mut changes) = self.balancer.upgrade().map(|it| it.changes()) else { return };
+        let is_listed = |it: Arc<Balancer>| it.list().iter().any(|it| Arc::ptr_eq(it, self.slot));
+        while self.balancer.upgrade().is_some_and(is_listed) {
+            let _ = changes.changed().await;
+        }
+        while self.connection.has_calls() {
+            sleep(INTERVAL).await;
+        }
+    }
+
+    async fn probe_until_outdated(&self) {
+        let mut probe = Probe::new(self.connection);
+        let (mut patience, mut newest_slow) = (PATIENCE, 0);
+        // The first stream ID after a recovery or an election, until the next probe has passed.
+        let mut recovered_at = None;
+        let mut term = None;
+        loop {
+            if let (None, Link::Ready(_, Health::Healthy)) = (recovered_at, self.slot.link()) {
+                tokio::select! {
+                    () = self.until_due(&mut newest_slow) => {}
+                    () = self.slot.probe_request.notified() => {}
+                }
+            }
+            let (started, received) = (Instant::now(), self.connection.received_bytes());
+            let mut recovery = Box::pin(self.until_healthy(&mut probe));
+            if timeout(patience, &mut recovery).await.is_ok() {
+                patience = (PATIENCE + 2 * started.elapsed()).min(INTERVAL);
+                // etcd drops proposals during an election, and reports that only after 7 s.
+                let next_id = self.connection.next_id();
+                if timeout(patience, self.has_new_term(&mut term)).await == Ok(Some(true)) {
+                    recovered_at = Some(next_id);
+                }
+                if let Some(end) = recovered_at.take() {
+                    sleep(TICK).await;
+                    self.connection
+                        .fail_over(|failover, id, _| failover == Failover::Proposal && id < end);
+                }
+                continue;
+            }
+            let reason = match self.slot.link() {
+                Link::Ready(_, Health::Unavailable) => "the member is unavailable or has no leader",
+                Link::Ready(_, Health::Learner) => "the member is a learner or an arbiter",
+                Link::Idle | Link::Dialing { .. } | Link::Ready(..) => {
+                    self.set_health(Health::Late(Instant::now()));
+                    "the member does not answer linearizable calls"
+                }
+            };
+            tracing::warn!(endpoint = self.slot.source.name, reason, "endpoint is unhealthy");
+            tokio::select! {
+                () = recovery => {}
+                () = self.fail_over_forever(received) => {}
+                () = self.until_outdated() => return self.connection.fail_over(|_, _, _| true),
+                () = async { self.replace().await; std::future::pending().await } => {}
+            }
+            tracing::info!(endpoint = self.slot.source.name, "endpoint is healthy again");
+            recovered_at = recovered_at.is_none().then(|| self.connection.next_id());
+            // A member that is merely distant gets more time, until a probe is quick again.
+            if recovered_at.is_none() {
+                patience = (2 * patience).min(INTERVAL);
+            }
+        }
+    }
+
+    /// Whether the member has left the `known` term, which this updates. An election may be too
+    /// short to make a probe late. `None` if no proposal waits, or there is no term to compare.
+    async fn has_new_term(&self, known: &mut Option<u64>) -> Option<bool> {
+        self.connection.take_activity(u32::MAX).has_proposals.then_some(())?;
+        let term = identify(self.connection).await.ok()??.raft_term;
+        let first = self.balancer.upgrade()?.first_term.get().copied();
+        Some(known.replace(term).or(first)? != term)
+    }
+
+    /// Waits until the calls on the connection give a reason to probe.
+    async fn until_due(&self, newest_slow: &mut u32) {
+        let due = Instant::now() + INTERVAL;
+        sleep(TICK).await;
+        loop {
+            let next_id = self.connection.next_id();
+            sleep(TICK).await;
+            let activity = self.connection.take_activity(next_id);
+            let is_waiting = activity.has_watches || activity.newest_unanswered > 0;
+            let is_slow = activity.newest_unanswered > *newest_slow || activity.has_abandoned;
+            *newest_slow = activity.newest_unanswered.max(*newest_slow);
+            tokio::select! {
+                biased;
+                () = async {}, if is_slow => return,
+                () = tokio::time::sleep_until(due), if is_waiting => return,
+                () = self.connection.opened(next_id) => {}
+            }
+        }
+    }
+
+    /// Probes until the member passes. A late response counts.
+    async fn until_healthy(&self, probe: &mut Probe<'_>) {
+        for failures in 1.. {
+            let (sent, health) = (Instant::now(), probe.send().await);
+            self.set_health(health);
+            if health == Health::Healthy {
+                return self.slot.confirm(sent);
+            }
+            tokio::select! {
+                () = sleep(exponential(failures, INTERVAL)) => {}
+                () = async { sleep(TICK).await; self.slot.probe_request.notified().await } => {}
+            }
+        }
+    }
+
+    /// Ends the calls that can be retried elsewhere, whenever another endpoint is known to work.
+    async fn fail_over_forever(&self, received: u64) {
+        let mut is_busy = self.connection.received_bytes() - received >= BUSY_BYTES;
+        let mut window = (Instant::now(), self.connection.received_bytes());
+        let (mut since, mut last_data) = (Instant::now(), Instant::now());
+        loop {
+            let next_id = self.connection.next_id();
+            let activity = self.connection.take_activity(next_id);
+            if !activity.can_fail_over {
+                self.connection.opened(next_id).await;
+                since = Instant::now();
+                continue;
+            }
+            let others = self.others();
+            if others.iter().any(|other| other.is_confirmed_since(since)) {
+                let is_slow = activity.is_inside_message && last_data.elapsed() < MESSAGE_PAUSE_MAX;
+                self.connection
+                    .fail_over(|_, _, has_started| !(has_started && (is_busy || is_slow)));
+            } else if let Some(balancer) = self.balancer.upgrade() {
+                for other in others {
+                    other.dial(&balancer, Redial::Awaited);
+                    other.probe_request.notify_one();
+                }
+            }
+            sleep(FAILOVER_TICK).await;
+            if window.0.elapsed() >= PATIENCE {
+                let received = self.connection.received_bytes();
+                is_busy = received - window.1 >= BUSY_BYTES;
+                if received > window.1 {
+                    last_data = Instant::now();
+                }
+                window = (Instant::now(), received);
+            }
+        }
+    }
+
+    /// Waits until the address has left the endpoint's name. A member that has survived the loss of
+    /// its quorum would otherwise keep the client from the restored cluster.
+    async fn until_outdated(&self) {
+        sleep(2 * ELECTION_WAIT).await;
+        while !self.claim.is_outdated() {
+            sleep(PATIENCE).await;
+        }
+    }
+
+    /// Replaces the connection once another dial has reached a healthy member.
+    async fn replace(&self) -> Option<()> {
+        // Several addresses are usually several members, which are all unhealthy during an
+        // election.
+        if !self.others().is_empty() {
+            sleep(ELECTION_WAIT).await;
+        }
+        let is_needed = || {
+            let is_awaited = self.slot.is_awaited.swap(false, Ordering::Relaxed)
+                || self.connection.take_activity(u32::MAX).can_fail_over;
+            is_awaited && self.balancer.upgrade().is_some_and(|it| !it.has_healthy_endpoint())
+        };
+        let source = &self.slot.source;
+        let is_sole = !self.others().iter().any(|other| matches!(other.link(), Link::Ready(..)));
+        let connected = replacement::find(source, self.connection, is_sole, is_needed).await;
+        tracing::info!(endpoint = source.name, "another connection has reached a healthy member");
+        self.slot.replace(&self.balancer.upgrade()?, connected);
+        Some(())
+    }
+
+    fn set_health(&self, health: Health) {
+        if let (true, Some(balancer)) = (self.slot.set_health(health), self.balancer.upgrade()) {
+            balancer.changes.send_replace(());
+        }
+    }
+}

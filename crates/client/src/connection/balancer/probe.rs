@@ -1,0 +1,88 @@
+//! The balancer's own calls: whether a connection's member has a quorum, and which member it is.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use retcd_api::error::Code;
+use retcd_api::etcdserverpb::watch_request::RequestUnion;
+use retcd_api::etcdserverpb::{
+    MemberListRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use retcd_api::health::HealthCheckRequest;
+
+use super::slot::Health;
+use crate::connection::WATCH;
+use crate::connection::http2::{Connection, Failover, Metadata, Payload, Reading, Request};
+use crate::connection::responses::Responses;
+use crate::error::Failure;
+
+const SIZE_MAX: usize = 1 << 20;
+
+/// A linearizable call that needs no permission.
+pub(super) struct Probe<'a> {
+    connection: &'a Arc<Connection>,
+    /// The member has no linearizable health check, which neither limits nor the audit log count.
+    is_etcd: bool,
+}
+
+impl<'a> Probe<'a> {
+    pub(super) fn new(connection: &'a Arc<Connection>) -> Self {
+        Probe { connection, is_etcd: false }
+    }
+
+    pub(super) async fn send(&mut self) -> Health {
+        let metadata = &Metadata { needs_leader: true, ..Metadata::default() };
+        loop {
+            let outcome = if self.is_etcd {
+                // etcd checks the user after the read index, so a refusal proves as much as a list.
+                let request = MemberListRequest { linearizable: true };
+                call(self.connection, "/etcdserverpb.Cluster/MemberList", metadata, &request).await
+            } else {
+                let request = HealthCheckRequest { service: retcd_api::QUORUM_SERVICE.to_owned() };
+                call(self.connection, "/grpc.health.v1.Health/Check", metadata, &request).await
+            };
+            match outcome {
+                Ok(_) => return Health::Healthy,
+                Err(Failure::Answered(error)) => match error.code() {
+                    Code::NotFound | Code::Unimplemented if !self.is_etcd => self.is_etcd = true,
+                    _ => return Health::of_error(&error),
+                },
+                Err(_) => return Health::Unavailable,
+            }
+        }
+    }
+}
+
+/// The cluster ID, member ID and Raft term of the connection's server; `None` if it names none.
+///
+/// They are in the refusal of an invalid watch, which needs neither a quorum nor a user.
+pub(super) async fn identify(
+    connection: &Arc<Connection>,
+) -> Result<Option<ResponseHeader>, Failure> {
+    let (key, range_end) = (Bytes::from_static(b"b"), Bytes::from_static(b"a"));
+    let invalid = WatchCreateRequest { key, range_end, start_revision: -1, ..Default::default() };
+    let request = Request {
+        path: WATCH,
+        metadata: &Metadata::default(),
+        message: &WatchRequest { request_union: Some(RequestUnion::CreateRequest(invalid)) },
+        is_complete: false,
+        reading: Reading::Messages { size_max: SIZE_MAX },
+        failover: Failover::Never,
+    };
+    match Responses::<WatchResponse>::new(connection.open(request).await?).message().await {
+        Ok(reply) => Ok(reply.and_then(|it| it.header).filter(|header| header.cluster_id != 0)),
+        Err(Failure::Answered(_)) => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+async fn call(
+    connection: &Arc<Connection>,
+    path: &'static str,
+    metadata: &Metadata,
+    message: &dyn Payload,
+) -> Result<Bytes, Failure> {
+    let (reading, failover) = (Reading::Whole { size_max: SIZE_MAX }, Failover::Never);
+    let request = Request { path, metadata, message, is_complete: true, reading, failover };
+    connection.open(request).await?.end().await
+}
