@@ -1,12 +1,15 @@
 //! The server's side of TLS: encrypts accepted connections.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use parking_lot::Mutex;
 use retcd_api::certificates::{Authorities, Certificate, Names};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -18,6 +21,7 @@ use super::alerts::Records;
 use super::identity::{self, Identity};
 use super::revocation::{Admission, RevocationList};
 use super::trusted::Trusted;
+use super::turns::{Stage, Turns};
 use super::verify::{AllowedNames, ClientVerifier};
 use super::{Error, HANDSHAKE_LIMIT, Settings, go_errors, peer_address};
 use crate::Stream;
@@ -31,6 +35,7 @@ pub struct Acceptor {
     current: Mutex<Current>,
     revoked: Option<Arc<RevocationList>>,
     checks_address: bool,
+    turns: Turns,
 }
 
 /// What never changes in a configuration.
@@ -110,6 +115,7 @@ impl Acceptor {
             current: Mutex::new(current),
             revoked,
             checks_address: checks_address && !settings.skips_client_san_verification,
+            turns: Turns::for_all_cores(),
         })
     }
 
@@ -124,9 +130,7 @@ impl Acceptor {
         remote: Option<SocketAddr>,
     ) -> Result<Stream, Rejected> {
         let mut server_name = String::new();
-        let handshake = timeout(HANDSHAKE_LIMIT, self.handshake(stream, &mut server_name)).await;
-        let handshake =
-            handshake.unwrap_or_else(|_| Err(Reason::Handshake("i/o timeout".to_owned())));
+        let handshake = self.handshake(stream, &mut server_name).await;
         let rejected = |reason, server_name, names| Rejected { reason, server_name, names };
         let mut stream = match handshake {
             Ok(stream) => stream,
@@ -148,13 +152,37 @@ impl Acceptor {
         stream: Stream,
         server_name: &mut String,
     ) -> Result<TlsStream<Records>, Reason> {
+        let mut deadline = Instant::now() + HANDSHAKE_LIMIT;
+        let timed_out = || Reason::Handshake("i/o timeout".to_owned());
+        let hello = LazyConfigAcceptor::new(HelloReader::default(), Records::new(stream));
+        let hello = timeout_at(deadline, hello)
+            .await
+            .map_err(|_| timed_out())?
+            .map_err(|it| failed(&it))?;
+        server_name.push_str(hello.client_hello().server_name().unwrap_or_default());
+        let mut queued = Instant::now();
+        let mut turn = tokio::select! {
+            biased;
+            () = hello.io.closed() => return Err(Reason::Eof),
+            turn = self.turns.next(Stage::New) => Some(turn),
+        };
         self.template.identity.refresh()?;
-        let config = self.config()?;
-        let hello = LazyConfigAcceptor::new(HelloReader::default(), Records::new(stream)).await;
-        let hello = hello.map_err(|error| failed(&error))?;
-        let requested = hello.client_hello();
-        server_name.push_str(requested.server_name().unwrap_or_default());
-        hello.into_stream(config).await.map_err(|error| failed(&error))
+        let mut handshake = hello.into_stream(self.config()?);
+        loop {
+            // The wait for a turn is not the client's fault.
+            deadline += queued.elapsed();
+            // Polls once, and then waits for the socket without a turn.
+            let step = poll_fn(|context| match turn.take() {
+                Some(_turn) => Pin::new(&mut handshake).poll(context).map(Some),
+                None => Poll::Ready(None),
+            });
+            match timeout_at(deadline, step).await.map_err(|_| timed_out())? {
+                Some(outcome) => return outcome.map_err(|error| failed(&error)),
+                None if Instant::now() >= deadline => return Err(timed_out()),
+                None => queued = Instant::now(),
+            }
+            turn = Some(self.turns.next(Stage::Started).await);
+        }
     }
 
     fn config(&self) -> Result<Arc<ServerConfig>, Error> {

@@ -35,6 +35,14 @@ impl Records {
         Records { stream, is_outdated: None, admission: None }
     }
 
+    /// Waits until the other side has closed a TCP connection, and nothing is left to read.
+    pub(super) async fn closed(&self) {
+        match &self.stream {
+            Stream::Tcp(stream) if stream.peek(&mut [0]).await.unwrap_or(0) == 0 => {}
+            _ => std::future::pending().await,
+        }
+    }
+
     pub(crate) fn revoked(&self) -> Option<CancellationToken> {
         self.admission.as_ref().map(|admission| admission.revoked.clone())
     }

@@ -13,7 +13,8 @@
 //! - With allowed names, one of them must stand in the other side's certificate, on both sides.
 //!
 //! Sessions are not resumed: every connection presents its certificate. A handshake may take [`HANDSHAKE_LIMIT`] and
-//! runs in its connection's own task. Errors have Go's words, as etcd's users know them, and are for the caller to log.
+//! runs in its connection's own task, in turns with the others. Errors have Go's words, as etcd's
+//! users know them, and are for the caller to log.
 
 mod acceptor;
 mod alerts;
@@ -26,6 +27,7 @@ mod revocation;
 mod self_signed;
 mod settings;
 mod trusted;
+mod turns;
 mod verify;
 
 use std::path::PathBuf;

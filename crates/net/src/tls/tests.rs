@@ -65,6 +65,28 @@ fn reason(result: Result<Stream, Rejected>) -> String {
 }
 
 #[tokio::test]
+async fn an_abandoned_handshake_gets_no_signature() {
+    let authority = Authority::new();
+    authority.sign("server", &["127.0.0.1"]);
+    let settings = settings_of(&authority, "server");
+    let acceptor = Acceptor::new(&settings, &[], false).unwrap();
+    let connector = Connector::new(&settings, &[], false).unwrap();
+    let (near, mut far) = tokio::io::duplex(1 << 16);
+    let mut hello = Vec::new();
+    tokio::select! {
+        _ = connector.connect(Stream::InProcess(Box::new(near)), "127.0.0.1") => unreachable!(),
+        read = far.read_buf(&mut hello) => read.unwrap(),
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    client.write_all(&hello).await.unwrap();
+    client.shutdown().await.unwrap();
+    let stream = Stream::Tcp(listener.accept().await.unwrap().0);
+    assert_eq!(reason(acceptor.accept(stream, None).await), "EOF");
+    assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
 async fn both_sides_are_authenticated() {
     let authority = Authority::new();
     authority.sign("server", &["127.0.0.1", "localhost"]);
