@@ -87,6 +87,7 @@ macro_rules! errors {
     ($($name:ident => $code:ident, $text:literal;)*) => {
         /// An error as a client sees it.
         #[derive(Debug, Clone, PartialEq, Eq)]
+        #[non_exhaustive]
         pub enum RpcError {
             $(#[doc = concat!("`", $text, "`")] $name,)*
             /// An error whose text is not fixed.

@@ -2,12 +2,12 @@
 #![allow(clippy::print_stdout, reason = "an example shows what it does")]
 
 use retcd_api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
-use retcd_client::{Client, Config, Error, prefix_end};
+use retcd_client::{Client, Error, prefix_end};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let endpoint = std::env::var("ETCD_ENDPOINT").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
-    let client = Client::new(&Config { endpoints: vec![endpoint], ..Config::default() })?;
+    let client = Client::builder([endpoint]).build()?;
 
     for (key, value) in [("example/a", "1"), ("example/b", "2")] {
         let put = PutRequest { key: key.into(), value: value.into(), ..Default::default() };

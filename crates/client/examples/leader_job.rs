@@ -19,7 +19,7 @@ async fn run(client: Client, name: &str, rounds: u32) -> Result<(), Error> {
         }
         println!("{name} does round {round}");
         tokio::select! {
-            () = session.done() => return Err(Error::SessionExpired),
+            () = leadership.lost() => return Err(Error::NotLeader),
             () = tokio::time::sleep(Duration::from_millis(10)) => {}
         }
     }

@@ -1,13 +1,13 @@
 //! Two sessions take turns with a mutex. `ETCD_ENDPOINT` names the server, 127.0.0.1:2379 by default.
 #![allow(clippy::print_stdout, reason = "an example shows what it does")]
 
+use retcd_client::Client;
 use retcd_client::concurrency::{Error, Mutex, Session};
-use retcd_client::{Client, Config};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let endpoint = std::env::var("ETCD_ENDPOINT").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
-    let client = Client::new(&Config { endpoints: vec![endpoint], ..Config::default() })?;
+    let client = Client::builder([endpoint]).build()?;
 
     let (one, other) = (Session::start(&client).await?, Session::start(&client).await?);
     let locked = Mutex::new(&one, "example-mutex").lock().await?;

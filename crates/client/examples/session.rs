@@ -3,12 +3,12 @@
 
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use retcd_client::concurrency::Session;
-use retcd_client::{Client, Config, Error};
+use retcd_client::{Client, Error};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let endpoint = std::env::var("ETCD_ENDPOINT").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
-    let client = Client::new(&Config { endpoints: vec![endpoint], ..Config::default() })?;
+    let client = Client::builder([endpoint]).build()?;
 
     let session = Session::with_ttl(&client, 10).await?;
     let put = PutRequest {

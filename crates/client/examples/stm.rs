@@ -2,7 +2,7 @@
 #![allow(clippy::print_stdout, reason = "an example shows what it does")]
 
 use retcd_client::concurrency::{Isolation, Stm, transact};
-use retcd_client::{Client, Config, Error};
+use retcd_client::{Client, Error};
 
 async fn balance(stm: &mut Stm, account: &'static str) -> Result<i64, Error> {
     let text = stm.get(account).await?.unwrap_or_default();
@@ -12,7 +12,7 @@ async fn balance(stm: &mut Stm, account: &'static str) -> Result<i64, Error> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let endpoint = std::env::var("ETCD_ENDPOINT").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
-    let client = Client::new(&Config { endpoints: vec![endpoint], ..Config::default() })?;
+    let client = Client::builder([endpoint]).build()?;
 
     let moved = transact(&client, Isolation::SerializableSnapshot, async |stm: &mut Stm| {
         let from = balance(stm, "example-stm/alice").await? - 10;

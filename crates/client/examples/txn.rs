@@ -3,12 +3,12 @@
 
 use retcd_api::etcdserverpb::PutRequest;
 use retcd_api::etcdserverpb::compare::{CompareResult, TargetUnion};
-use retcd_client::{Client, Config, Error, Txn, compare};
+use retcd_client::{Client, Error, Txn, compare};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let endpoint = std::env::var("ETCD_ENDPOINT").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
-    let client = Client::new(&Config { endpoints: vec![endpoint], ..Config::default() })?;
+    let client = Client::builder([endpoint]).build()?;
 
     for name in ["first", "second"] {
         let absent = compare("example-txn", CompareResult::Equal, TargetUnion::Version(0));

@@ -2,12 +2,12 @@
 #![allow(clippy::print_stdout, reason = "an example shows what it does")]
 
 use retcd_api::etcdserverpb::{PutRequest, WatchCreateRequest};
-use retcd_client::{Client, Config, Error};
+use retcd_client::{Client, Error};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let endpoint = std::env::var("ETCD_ENDPOINT").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
-    let client = Client::new(&Config { endpoints: vec![endpoint], ..Config::default() })?;
+    let client = Client::builder([endpoint]).build()?;
 
     let put = |value: &'static str| PutRequest {
         key: "example-watch".into(),

@@ -18,10 +18,14 @@ use crate::connection::http2::{
 use crate::connection::responses::{Responses, decode};
 use crate::error::{Failure, is_unavailable};
 use crate::identity::{Credentials, TOKEN_SPREAD, is_about_token};
+use crate::timer::within;
 use crate::{Client, Error, Outcome};
 
 /// Answers of `Unavailable` after which a call fails; as in etcd's client.
 const UNAVAILABLE_MAX: usize = 100;
+/// The pause between attempts at a single address. All attempts together then outlast the search
+/// for another member behind it.
+const SOLE_BACKOFF: Duration = Duration::from_millis(40);
 /// Lost attempts after which a read stays at its member. The read itself may stall members.
 const FAILOVERS_MAX: usize = 3;
 /// Retries of a call that was refused because users or roles have changed (`AuthOldRevision`).
@@ -100,10 +104,10 @@ impl Client {
         let reading = Reading::Whole { size_max: self.response_bytes_max };
         let request = Request { path, metadata, message, is_complete: true, reading, failover };
         let response = attempt.connection.open(request).await?.end().await?;
-        if failover == Failover::Proposal && self.balancer.first_term.get().is_none() {
+        if failover == Failover::Proposal && self.balancer.slots.first_term.get().is_none() {
             // All responses start with a header, and this type has nothing else.
             if let Ok(LeaseRevokeResponse { header: Some(header) }) = decode(response.clone()) {
-                let _ = self.balancer.first_term.set(header.raft_term);
+                let _ = self.balancer.slots.first_term.set(header.raft_term);
             }
         }
         Ok(response)
@@ -307,16 +311,16 @@ impl Client {
             let answered =
                 send(Attempt { connection, position, is_repetition, failover, needs_leader }).await;
             progress.is_in_flight = false;
-            self.balancer.record_connection();
+            self.balancer.has_connected.get_or_init(|| ());
+            route.record(answered.as_ref().err());
             let failure = match answered {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
-            route.record(&failure);
             let is_idempotent = !matches!(retry, Retry::Once | Retry::Write);
             match &failure {
                 Failure::Unconnected(_) | Failure::Unsent(_) => {
-                    progress.last_attempt = Some(failure.to_string());
+                    progress.last_attempt = Some(failure.clone());
                 }
                 Failure::Answered(RpcError::NotSupportedForLearner)
                     if skipped < self.balancer.len() && self.balancer.len() > 1 =>
@@ -340,14 +344,15 @@ impl Client {
             progress.position += 1;
             progress.retries += 1;
             if progress.retries >= self.balancer.len() {
-                tokio::time::sleep(jittered(BACKOFF)).await;
+                let pause = if self.balancer.len() == 1 { SOLE_BACKOFF } else { BACKOFF };
+                tokio::time::sleep(jittered(pause)).await;
             }
         }
     }
 
     /// Waits for a connection, unless the client's settings say to give up.
     async fn wait_for_route(&self, retry: Retry, progress: &mut Progress) -> Result<Route, Error> {
-        let (started, mut changes) = (Instant::now(), self.balancer.changes());
+        let (started, mut changes) = (Instant::now(), self.balancer.slots.changes.subscribe());
         loop {
             // Most of the timeout is left for the write itself.
             let is_patient = self.timeout.is_none_or(|timeout| started.elapsed() < timeout / 4);
@@ -357,21 +362,24 @@ impl Client {
                 Pick::Wait(wake_up) => wake_up,
             };
             if let Some(outage) = self.balancer.outage(started) {
-                let is_over = self.unconnected_max().is_some_and(|max| started.elapsed() > max);
+                let is_over = self.unconnected_max().is_some_and(|max| started.elapsed() >= max);
                 let is_over = is_over && outage.is_confirmed;
                 if is_over && self.reach_timeout.is_some() {
                     return Err(outage.failure.into());
                 }
-                progress.last_attempt = Some(outage.failure.to_string());
-                let fails_fast = self.balancer.fails_fast && !self.balancer.has_connected();
-                if is_over || fails_fast && outage.is_permanent {
+                progress.last_attempt = Some(outage.failure);
+                let fails_fast =
+                    self.balancer.settings.fails_fast && !self.balancer.has_connected();
+                if is_over && !outage.is_pending || fails_fast && outage.is_permanent {
                     return Err(progress.deadline_exceeded());
                 }
             }
             let pause = wake_up.map(|time| time.saturating_duration_since(Instant::now()));
             let patience = self.timeout.filter(|_| holds_write);
             let patience = patience.map(|timeout| (timeout / 4).saturating_sub(started.elapsed()));
-            within(pause.into_iter().chain(patience).min(), changes.changed()).await;
+            let left = self.unconnected_max().and_then(|max| max.checked_sub(started.elapsed()));
+            let limits = [pause, patience, left.filter(|left| !left.is_zero())];
+            within(limits.into_iter().flatten().min(), changes.changed()).await;
         }
     }
 
@@ -382,7 +390,7 @@ impl Client {
     ) -> Result<T, Error> {
         within(self.timeout, work).await.unwrap_or_else(|| {
             let outage = self.balancer.outage(Instant::now());
-            let last_attempt = outage.map(|outage| outage.failure.to_string());
+            let last_attempt = outage.map(|outage| outage.failure.into_interruption());
             Err(Error::DeadlineExceeded { last_attempt }.maybe_sent())
         })
     }
@@ -421,7 +429,7 @@ struct Progress {
     position: usize,
     retries: usize,
     /// Why the request could not be sent so far.
-    last_attempt: Option<String>,
+    last_attempt: Option<Failure>,
     is_in_flight: bool,
     is_logging_in: bool,
     /// How an earlier attempt of a write has failed that may have been applied.
@@ -434,7 +442,8 @@ impl Progress {
     }
 
     fn deadline_exceeded(&mut self) -> Error {
-        let error = Error::DeadlineExceeded { last_attempt: self.last_attempt.take() };
+        let last_attempt = self.last_attempt.take().map(Failure::into_interruption);
+        let error = Error::DeadlineExceeded { last_attempt };
         if self.is_in_flight || self.lost_write.is_some() { error.maybe_sent() } else { error }
     }
 
@@ -455,24 +464,12 @@ fn is_interrupted(failure: &Failure) -> bool {
     }
 }
 
-/// Waits for `work`, or until `timeout` is over: then `None`.
-pub(crate) async fn within<T>(
-    timeout: Option<Duration>,
-    work: impl Future<Output = T>,
-) -> Option<T> {
-    match timeout {
-        Some(timeout) => tokio::time::timeout(timeout, work).await.ok(),
-        None => Some(work.await),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use retcd_api::etcdserverpb::PutRequest;
     use retcd_testkit::Port;
 
     use super::*;
-    use crate::Config;
 
     #[tokio::test]
     async fn a_call_is_repeated_when_the_auth_revision_is_old() {
@@ -503,7 +500,7 @@ mod tests {
 
     #[tokio::test]
     async fn too_large_requests_are_not_sent() {
-        let client = Client::new(&Config { request_bytes_max: 10, ..Config::default() }).unwrap();
+        let client = Client::builder(["member:1"]).size_limits(10, 0).build().unwrap();
         let put = PutRequest { value: vec![b'x'; 100].into(), ..Default::default() };
         let error = client.put(put).await.unwrap_err();
         assert_eq!(
@@ -515,14 +512,16 @@ mod tests {
     #[tokio::test]
     async fn the_error_of_a_deadline_says_why_the_last_attempt_failed() {
         let unused = Port::reserve();
-        let config = Config { endpoints: vec![unused.url()], ..Config::default() };
-        let client = Client::new(&config).unwrap().with_timeout(Duration::from_millis(100));
+        let client = Client::builder([unused.url()])
+            .build()
+            .unwrap()
+            .with_timeout(Duration::from_millis(100));
         let Err(Error::DeadlineExceeded { last_attempt: Some(text) }) =
             client.put(PutRequest::default()).await
         else {
             panic!("nothing listens on the port");
         };
-        assert!(text.contains("onnection refused"), "{text}");
+        assert!(text.to_string().contains("onnection refused"), "{text}");
     }
 
     #[tokio::test]
@@ -535,7 +534,7 @@ mod tests {
         let error = client.put(PutRequest::default()).await.unwrap_err();
         let expected = format!("dial tcp {}: connect: connection refused", unused.address());
         assert_eq!(error.to_string(), format!("context deadline exceeded: {expected}"));
-        client.balancer.record_connection();
+        client.balancer.has_connected.get_or_init(|| ());
         assert_eq!(client.unconnected_max(), None);
     }
 }

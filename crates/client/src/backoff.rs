@@ -15,6 +15,17 @@ pub(crate) fn exponential(failures: u32, max: Duration) -> Duration {
     jittered((BACKOFF * (1 << failures.min(16))).min(max))
 }
 
+/// Pauses that grow by half, within limits that may differ from one failure to the next.
+#[derive(Debug, Default)]
+pub(crate) struct Backoff(Duration);
+
+impl Backoff {
+    pub(crate) fn next(&mut self, min: Duration, max: Duration) -> Duration {
+        self.0 = (self.0 * 3 / 2).clamp(min, max);
+        jittered(self.0)
+    }
+}
+
 /// `pause` plus or minus up to a tenth, so that many clients do not retry at once.
 pub(crate) fn jittered(pause: Duration) -> Duration {
     // Each `RandomState` hashes differently, which is random enough here.

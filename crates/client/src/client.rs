@@ -8,8 +8,8 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connection::balancer::Balancer;
-use crate::connection::dial::OwnDial;
-use crate::connection::http2::CustomMetadata;
+use crate::connection::dial::{OwnDial, Settings};
+use crate::connection::http2::{CustomMetadata, Pings};
 use crate::connection::io::Io;
 use crate::connection::tls::Tls;
 use crate::identity::{Credentials, Identity};
@@ -18,57 +18,11 @@ use crate::ordering::Order;
 use crate::watch::hub::Hubs;
 use crate::{Error, RpcError};
 
-/// How to reach a cluster. The defaults are those of etcdctl. [`Builder`] knows further settings.
-///
-/// ```
-/// let config = retcd_client::Config { endpoints: vec!["10.0.0.1:2379".into()], ..Default::default() };
-/// assert_eq!(config.dial_timeout, std::time::Duration::from_secs(2));
-/// ```
-#[derive(Clone)]
-pub struct Config {
-    /// `host:port`, `http://host:port`, `https://host:port`, `unix:path` or `unixs:path`.
-    pub endpoints: Vec<String>,
-    /// How long one attempt to connect may take. Zero stands for 20 s, as in gRPC.
-    pub dial_timeout: Duration,
-    /// After this much time without data on a busy connection the server is pinged (at least 10 s, as in gRPC).
-    pub keepalive_time: Duration,
-    /// How long the server may take to answer the ping.
-    pub keepalive_timeout: Duration,
-    /// Larger requests are refused here; 0 means 2 MiB.
-    pub request_bytes_max: usize,
-    /// Larger answers are refused here; 0 means 2 GiB - 1.
-    pub response_bytes_max: usize,
-    /// Sent with each request, as `token`.
-    pub token: Option<String>,
-}
-
-/// Does not show the token, which is as secret as a password.
-impl std::fmt::Debug for Config {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter
-            .debug_struct("Config")
-            .field("endpoints", &self.endpoints)
-            .field("dial_timeout", &self.dial_timeout)
-            .field("has_token", &self.token.is_some())
-            .finish_non_exhaustive()
-    }
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Config {
-            endpoints: vec!["127.0.0.1:2379".to_owned()],
-            dial_timeout: Duration::from_secs(2),
-            keepalive_time: Duration::from_secs(2),
-            keepalive_timeout: Duration::from_secs(6),
-            request_bytes_max: 0,
-            response_bytes_max: 0,
-            token: None,
-        }
-    }
-}
-
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// gRPC servers close connections that ping more often ("too many pings").
+const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
 const REQUEST_BYTES_MAX: usize = 2 * 1024 * 1024;
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
@@ -129,30 +83,25 @@ pub struct Client {
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it builds"]
 pub struct Builder {
-    config: Config,
+    endpoints: Vec<String>,
+    connections: Settings,
     tls: Option<Tls>,
     credentials: Option<Credentials>,
+    token: Option<Token>,
     timeout: Option<Duration>,
     connect_timeout: Duration,
     needs_leader: bool,
-    pings_without_calls: bool,
-    dial: Option<OwnDial>,
-    fails_fast: bool,
+    request_bytes_max: usize,
+    response_bytes_max: usize,
 }
 
-impl From<Config> for Builder {
-    fn from(config: Config) -> Self {
-        Builder {
-            config,
-            tls: None,
-            credentials: None,
-            timeout: None,
-            connect_timeout: CONNECT_TIMEOUT,
-            needs_leader: false,
-            pings_without_calls: false,
-            dial: None,
-            fails_fast: false,
-        }
+/// As secret as a password, so `Debug` does not show it.
+#[derive(Clone)]
+struct Token(String);
+
+impl std::fmt::Debug for Token {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Token(..)")
     }
 }
 
@@ -172,9 +121,8 @@ impl Builder {
     }
 
     /// Sends this token with each request, instead of logging in.
-    pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.config.token = Some(token.into());
-        self
+    pub fn token(self, token: impl Into<String>) -> Self {
+        Builder { token: Some(Token(token.into())), ..self }
     }
 
     /// How long each call may take. Without one, calls try forever, once there has been a [connection](Self::connect_timeout).
@@ -207,34 +155,36 @@ impl Builder {
     /// ```no_run
     /// let client = retcd_client::Client::builder(["https://10.0.0.1:2379"]).fail_fast().build();
     /// ```
-    pub fn fail_fast(self) -> Self {
-        Builder { fails_fast: true, ..self }
+    pub fn fail_fast(mut self) -> Self {
+        self.connections.fails_fast = true;
+        self
     }
 
-    /// How long one attempt to connect may take; 2 s by default. Zero stands for 20 s, as in gRPC.
+    /// How long an address may take to accept a connection; 2 s by default. Zero stands for 20 s, as
+    /// in gRPC. The handshake then gets at least 20 s, since another one would only add to the load
+    /// of a slow member.
     pub fn dial_timeout(mut self, timeout: Duration) -> Self {
-        self.config.dial_timeout = timeout;
+        self.connections.dial_timeout = timeout;
         self
     }
 
     /// After this much time without data on a busy connection the server is pinged (at least 10 s, as in gRPC), and it
     /// has `timeout` to answer before the connection is given up.
     pub fn keep_alive(mut self, time: Duration, timeout: Duration) -> Self {
-        self.config.keepalive_time = time;
-        self.config.keepalive_timeout = timeout;
+        self.connections.pings.interval = time.max(KEEPALIVE_TIME_MIN);
+        self.connections.pings.timeout = timeout;
         self
     }
 
     /// Pings the server also while no call is under way, so that a connection that is lost is noticed before the next one.
-    pub fn keep_alive_without_calls(self) -> Self {
-        Builder { pings_without_calls: true, ..self }
+    pub fn keep_alive_without_calls(mut self) -> Self {
+        self.connections.pings.without_calls = true;
+        self
     }
 
     /// Larger requests and answers are refused here, in bytes; 0 means 2 MiB and 2 GiB - 1.
-    pub fn size_limits(mut self, request_bytes_max: usize, response_bytes_max: usize) -> Self {
-        self.config.request_bytes_max = request_bytes_max;
-        self.config.response_bytes_max = response_bytes_max;
-        self
+    pub fn size_limits(self, request_bytes_max: usize, response_bytes_max: usize) -> Self {
+        Builder { request_bytes_max, response_bytes_max, ..self }
     }
 
     /// Requests are refused by members that know no leader, and streams end when the leader is lost.
@@ -252,7 +202,10 @@ impl Builder {
     ///     .dial_with(|_| Some(TcpStream::connect("127.0.0.1:12379")))
     ///     .build();
     /// ```
-    pub fn dial_with<D, S>(self, dial: impl Fn(&str) -> Option<D> + Send + Sync + 'static) -> Self
+    pub fn dial_with<D, S>(
+        mut self,
+        dial: impl Fn(&str) -> Option<D> + Send + Sync + 'static,
+    ) -> Self
     where
         D: Future<Output = std::io::Result<S>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -261,7 +214,8 @@ impl Builder {
             let dialing = dial(endpoint)?;
             Some(Box::pin(async { Ok(Box::new(dialing.await?) as Io) }))
         }));
-        Builder { dial: Some(dial), ..self }
+        self.connections.dial = Some(dial);
+        self
     }
 
     /// Makes the client. Connections are made by the first calls, which must run inside a tokio runtime.
@@ -271,28 +225,22 @@ impl Builder {
     /// header can carry.
     pub fn build(self) -> Result<Client, Error> {
         let tls = self.tls.map(Arc::new);
-        let identity = match (self.credentials, &self.config.token) {
+        let identity = match (self.credentials, &self.token) {
             (Some(credentials), _) => Identity::with_credentials(credentials),
-            (None, Some(token)) => Identity::with_token(token)?,
+            (None, Some(Token(token))) => Identity::with_token(token)?,
             (None, None) => Identity::default(),
         };
         Ok(Client {
-            balancer: Arc::new(Balancer::new(
-                &self.config,
-                tls,
-                self.pings_without_calls,
-                self.dial,
-                self.fails_fast,
-            )?),
+            balancer: Arc::new(Balancer::new(&self.endpoints, self.connections, tls)?),
             identity: Arc::new(identity),
             timeout: self.timeout,
             reach_timeout: None,
             connect_timeout: self.connect_timeout,
             needs_leader: self.needs_leader,
             custom_metadata: None,
-            request_bytes_max: or_default(self.config.request_bytes_max, REQUEST_BYTES_MAX)
+            request_bytes_max: or_default(self.request_bytes_max, REQUEST_BYTES_MAX)
                 .min(u32::MAX as usize),
-            response_bytes_max: or_default(self.config.response_bytes_max, RESPONSE_BYTES_MAX),
+            response_bytes_max: or_default(self.response_bytes_max, RESPONSE_BYTES_MAX),
             namespace: Bytes::new(),
             order: None,
             hubs: Arc::default(),
@@ -304,19 +252,31 @@ impl Builder {
 }
 
 impl Client {
-    /// Makes a client without TLS and users; [`Self::builder`] can do more.
-    ///
-    /// # Errors
-    /// [`Error::NoEndpoints`], [`Error::BadEndpoint`], or `InvalidAuthToken` for a token that no header can carry.
-    pub fn new(config: &Config) -> Result<Self, Error> {
-        Builder::from(config.clone()).build()
-    }
-
     /// Begins to make a client for these endpoints: `host:port`, `http://host:port`, `https://host:port`,
     /// `unix:path` or `unixs:path`.
     pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Builder {
-        let endpoints = endpoints.into_iter().map(Into::into).collect();
-        Builder::from(Config { endpoints, ..Config::default() })
+        let pings = Pings {
+            interval: KEEPALIVE_TIME_MIN,
+            timeout: KEEPALIVE_TIMEOUT,
+            without_calls: false,
+        };
+        Builder {
+            endpoints: endpoints.into_iter().map(Into::into).collect(),
+            connections: Settings {
+                dial_timeout: DIAL_TIMEOUT,
+                pings,
+                dial: None,
+                fails_fast: false,
+            },
+            tls: None,
+            credentials: None,
+            token: None,
+            timeout: None,
+            connect_timeout: CONNECT_TIMEOUT,
+            needs_leader: false,
+            request_bytes_max: 0,
+            response_bytes_max: 0,
+        }
     }
 
     /// The same client, whose calls each take at most `timeout`. Without one they try forever, once there has been a
@@ -412,16 +372,9 @@ impl Client {
         Client { needs_leader: true, ..self.clone() }
     }
 
-    /// The same client, which also refuses responses above `bytes`. For etcdctl; not a stable API.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_response_limit(&self, bytes: usize) -> Self {
-        Client { response_bytes_max: self.response_bytes_max.min(bytes), ..self.clone() }
-    }
-
     /// Whether a stream is opened again after this error.
     pub(crate) fn reopens_after(&self, error: &Error) -> bool {
-        error.is_transient() && !(self.needs_leader && *error == Error::Rpc(RpcError::NoLeader))
+        error.is_of_one_member() && !(self.needs_leader && *error == Error::Rpc(RpcError::NoLeader))
     }
 }
 

@@ -49,15 +49,8 @@ impl Client {
         self.unary(Retry::Repeatable, "/etcdserverpb.Cluster/MemberList", &request).await
     }
 
-    /// Lists the members. Unless `linearizable`, the answer may be older than the last change.
-    #[deprecated(note = "use `members`, which says what it reads by name")]
-    pub async fn member_list(&self, linearizable: bool) -> Result<MemberListResponse, Error> {
-        let consistency =
-            if linearizable { Consistency::Linearizable } else { Consistency::Serializable };
-        self.members(consistency).await
-    }
-
-    /// Adds a member with these peer URLs.
+    /// Adds a member with these peer URLs. A voter counts for the quorum at once, also before it is
+    /// started.
     ///
     /// ```no_run
     /// # async fn example(client: retcd_client::Client) -> Result<(), retcd_client::Error> {
@@ -78,18 +71,6 @@ impl Client {
             is_learner: suffrage == Suffrage::Learner,
         };
         self.unary(Retry::Once, "/etcdserverpb.Cluster/MemberAdd", &request).await
-    }
-
-    /// Adds a member with these peer URLs. It counts for the quorum from now on, also before it is started, unless it
-    /// is a learner.
-    #[deprecated(note = "use `add_member`, which says by name whether it is a learner")]
-    pub async fn member_add(
-        &self,
-        peer_urls: Vec<String>,
-        is_learner: bool,
-    ) -> Result<MemberAddResponse, Error> {
-        let suffrage = if is_learner { Suffrage::Learner } else { Suffrage::Voter };
-        self.add_member(peer_urls, suffrage).await
     }
 
     /// Adds an observer with these peer URLs: a member that serves clients and never votes. Members of etcd refuse this as

@@ -5,6 +5,8 @@ use std::fmt;
 
 use retcd_api::error::{Code, RpcError};
 
+use crate::connect_failure::ConnectFailure;
+
 /// Why a call failed.
 ///
 /// The text of each error begins as the one that etcd's Go client prints, because programs and people look for it. Where a
@@ -22,6 +24,7 @@ use retcd_api::error::{Code, RpcError};
 /// # }
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Error {
     /// A server answered with this error.
     Rpc(RpcError),
@@ -29,11 +32,11 @@ pub enum Error {
     /// have been carried out: see [`Self::outcome`].
     DeadlineExceeded {
         /// Why the last attempt before that had failed, for instance that the connection was refused.
-        last_attempt: Option<String>,
+        last_attempt: Option<Interruption>,
     },
-    /// The connection broke after the request had been sent, so it may or may not have been carried out. A write that
-    /// ends like this is not sent again by itself: see [`Self::may_have_happened`].
-    ConnectionLost(String),
+    /// The call got no response: its connection broke, or none could be made. A write that ends
+    /// like this is not sent again: see [`Self::may_have_happened`].
+    ConnectionLost(Interruption),
     /// A server refused to create a watch, for this reason.
     WatchRefused(String),
     /// Certificates or keys that cannot be read or used.
@@ -47,6 +50,41 @@ pub enum Error {
     /// The client was given no endpoint.
     NoEndpoints,
 }
+
+/// Why an attempt got no response. It prints as in gRPC's Go client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Interruption {
+    cause: Cause,
+    /// Over all attempts of the call.
+    outcome: Outcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Cause {
+    Dial(Box<ConnectFailure>),
+    Other(String),
+}
+
+/// The interruption of a request that may have been sent.
+impl<T: Into<String>> From<T> for Interruption {
+    fn from(reason: T) -> Self {
+        Interruption { cause: Cause::Other(reason.into()), outcome: Outcome::Unknown }
+    }
+}
+
+impl fmt::Display for Interruption {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.cause {
+            Cause::Dial(failure) => write!(
+                formatter,
+                "connection error: desc = \"transport: Error while dialing: {failure}\""
+            ),
+            Cause::Other(reason) => formatter.write_str(reason),
+        }
+    }
+}
+
+impl std::error::Error for Interruption {}
 
 /// How far the request of a failed write got; see [`Error::outcome`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -63,27 +101,18 @@ pub enum Outcome {
 impl fmt::Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.message())?;
-        match self.reason() {
-            Some(reason) => write!(formatter, ": {reason}"),
-            None => Ok(()),
+        let Error::DeadlineExceeded { last_attempt: Some(last) } = self else { return Ok(()) };
+        match &last.cause {
+            Cause::Dial(failure) => write!(formatter, ": {failure}"),
+            Cause::Other(reason) => write!(formatter, ": {reason}"),
         }
     }
 }
 
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Error::DeadlineExceeded { last_attempt } => {
-                last_attempt.as_ref().map(|text| Cause::of(text) as _)
-            }
-            Error::Rpc(_)
-            | Error::ConnectionLost(_)
-            | Error::WatchRefused(_)
-            | Error::BadEndpoint(_)
-            | Error::BadTls(_)
-            | Error::NoGreaterRevision
-            | Error::NoEndpoints => None,
-        }
+        let Error::DeadlineExceeded { last_attempt } = self else { return None };
+        last_attempt.as_ref().map(|last| last as _)
     }
 }
 
@@ -116,10 +145,25 @@ impl Error {
         }
     }
 
-    /// Why no endpoint could be reached in time.
-    fn reason(&self) -> Option<&str> {
-        let Error::DeadlineExceeded { last_attempt: Some(text) } = self else { return None };
-        Some(dial_reason(text))
+    /// Why the last attempt to connect has failed, for a call that has not reached a server.
+    ///
+    /// ```no_run
+    /// # async fn example(client: retcd_client::Client) {
+    /// if let Some(failure) = client.status().await.err().and_then(|error| error.connect_failure()) {
+    ///     println!("{}: {:?}", failure.address, failure.kind);
+    /// }
+    /// # }
+    /// ```
+    pub fn connect_failure(&self) -> Option<ConnectFailure> {
+        match self {
+            Error::DeadlineExceeded {
+                last_attempt: Some(Interruption { cause: Cause::Dial(failure), .. }),
+            }
+            | Error::ConnectionLost(Interruption { cause: Cause::Dial(failure), .. }) => {
+                Some((**failure).clone())
+            }
+            _ => None,
+        }
     }
 
     /// The answer of the server, if there was one.
@@ -136,8 +180,18 @@ impl Error {
         }
     }
 
+    /// Whether the same call may succeed later: after a timeout, a broken connection, a rate limit, or
+    /// a member that could not serve. Repeat a write only if it
+    /// [cannot have happened](Self::may_have_happened), or is harmless to repeat.
+    pub fn is_transient(&self) -> bool {
+        let is_timeout =
+            matches!(self, Error::DeadlineExceeded { .. } | Error::Rpc(RpcError::DeadlineExceeded));
+        let is_permanent = self.connect_failure().is_some_and(|it| it.kind.is_permanent());
+        !is_permanent && (is_timeout || self.is_throttled() || self.is_of_one_member())
+    }
+
     /// Whether another member, or the same one a little later, may not return this error.
-    pub(crate) fn is_transient(&self) -> bool {
+    pub(crate) fn is_of_one_member(&self) -> bool {
         match self {
             Error::Rpc(RpcError::ContextDeadlineExceeded) | Error::ConnectionLost(_) => true,
             Error::Rpc(error) => is_unavailable(error) || error.code() == Code::Internal,
@@ -175,15 +229,13 @@ impl Error {
     /// ```
     pub fn outcome(&self) -> Outcome {
         match self {
-            Error::ConnectionLost(text) | Error::DeadlineExceeded { last_attempt: Some(text) }
-                if text.starts_with(DIALING) =>
-            {
-                Outcome::Unsent
+            Error::ConnectionLost(last) | Error::DeadlineExceeded { last_attempt: Some(last) } => {
+                last.outcome
             }
             // etcd's servers answer `NoSpace` also to the write that has filled the database.
-            Error::ConnectionLost(_)
-            | Error::DeadlineExceeded { .. }
-            | Error::Rpc(RpcError::NoSpace) => Outcome::Unknown,
+            Error::DeadlineExceeded { last_attempt: None } | Error::Rpc(RpcError::NoSpace) => {
+                Outcome::Unknown
+            }
             Error::Rpc(error) if is_oversized_response(error) => Outcome::Unknown,
             // A server may have proposed the request before it responds with `Unavailable` or a timeout.
             Error::Rpc(error) => match error.code() {
@@ -201,22 +253,28 @@ impl Error {
         }
     }
 
-    /// The same failure to connect, for a call that may have sent a request before it.
-    ///
-    /// The variants are released and cannot get a field, so the text records this: only that of an
-    /// unsent request is wrapped in [`DIALING`].
-    pub(crate) fn maybe_sent(self) -> Self {
-        match self.reason() {
-            Some(reason) => Error::DeadlineExceeded { last_attempt: Some(reason.to_owned()) },
-            None => self,
+    /// Whether a rate limit has refused the call. Not a stable API.
+    #[doc(hidden)]
+    pub fn is_throttled(&self) -> bool {
+        // A member ends this refusal with the time to wait. That by a quota begins in the same way.
+        let plain = RpcError::RequestTooManyRequests;
+        let reason = self.rpc().and_then(|error| error.message().strip_prefix(plain.message()));
+        reason.is_some_and(|reason| reason.is_empty() || reason.ends_with("ms"))
+    }
+
+    /// The same timeout, for a call that may have sent a request.
+    pub(crate) fn maybe_sent(mut self) -> Self {
+        if let Error::DeadlineExceeded { last_attempt: Some(last) } = &mut self {
+            last.outcome = Outcome::Unknown;
         }
+        self
     }
 
     /// The error of a write whose earlier attempt has ended with `lost`, and may have been applied.
     pub(crate) fn after_lost(self, lost: &str) -> Self {
         match self {
             Error::DeadlineExceeded { .. } => self.maybe_sent(),
-            _ => Error::ConnectionLost(format!("{lost}; the next attempt failed: {self}")),
+            _ => Error::ConnectionLost(format!("{lost}; the next attempt failed: {self}").into()),
         }
     }
 }
@@ -276,19 +334,11 @@ fn is_known_to_clients(error: &RpcError) -> bool {
     )
 }
 
-/// How gRPC's Go client begins the text of a connection that could not be made.
-pub(crate) const DIALING: &str = "connection error: desc = \"transport: Error while dialing: ";
-
-/// `text` without [`DIALING`] around it.
-pub(crate) fn dial_reason(text: &str) -> &str {
-    text.strip_prefix(DIALING).and_then(|text| text.strip_suffix('"')).unwrap_or(text)
-}
-
 /// How one attempt failed, as far as the retry rule needs to know.
 #[derive(Debug, Clone)]
 pub(crate) enum Failure {
     /// No connection: the request was not sent.
-    Unconnected(String),
+    Unconnected(Box<ConnectFailure>),
     /// There was a connection, but it closed before the request was put on it, or the server says that it never looked at it.
     Unsent(String),
     /// The connection broke, or the stream ended without a status, after the request was sent.
@@ -297,14 +347,27 @@ pub(crate) enum Failure {
     Answered(RpcError),
 }
 
+impl Failure {
+    pub(crate) fn into_interruption(self) -> Interruption {
+        let (cause, outcome) = match self {
+            Failure::Unconnected(failure) => (Cause::Dial(failure), Outcome::Unsent),
+            Failure::Unsent(reason) => (Cause::Other(reason), Outcome::Unsent),
+            Failure::Lost(reason) => return format!("error reading from server: {reason}").into(),
+            Failure::Answered(error) => return error.to_string().into(),
+        };
+        Interruption { cause, outcome }
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Failure::Unconnected(text) => write!(formatter, "{DIALING}{text}\""),
-            Failure::Unsent(text) => formatter.write_str(text),
-            Failure::Lost(text) => write!(formatter, "error reading from server: {text}"),
-            Failure::Answered(error) => error.fmt(formatter),
-        }
+        self.clone().into_interruption().fmt(formatter)
+    }
+}
+
+impl From<ConnectFailure> for Failure {
+    fn from(failure: ConnectFailure) -> Self {
+        Failure::Unconnected(Box::new(failure))
     }
 }
 
@@ -313,7 +376,7 @@ impl From<Failure> for Error {
         match failure {
             Failure::Answered(error) => Error::Rpc(error),
             Failure::Unconnected(_) | Failure::Unsent(_) | Failure::Lost(_) => {
-                Error::ConnectionLost(failure.to_string())
+                Error::ConnectionLost(failure.into_interruption())
             }
         }
     }
@@ -364,35 +427,12 @@ pub(crate) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     }
 }
 
-/// Why the last attempt failed, as an error of its own.
-#[derive(Debug)]
-#[repr(transparent)]
-struct Cause(String);
-
-impl Cause {
-    #[allow(
-        unsafe_code,
-        reason = "`source` returns a reference, and programs match the text as a `String`"
-    )]
-    fn of(text: &String) -> &Self {
-        // SAFETY: the layout is that of the text, and the reference lives as long.
-        unsafe { &*std::ptr::from_ref(text).cast() }
-    }
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Cause {}
-
 #[cfg(test)]
 mod tests {
     use std::error::Error as _;
 
     use super::*;
+    use crate::ConnectFailureKind;
 
     #[test]
     fn answers_show_their_code_only_when_clients_do_not_know_them() {
@@ -411,15 +451,27 @@ mod tests {
 
     #[test]
     fn a_server_that_cannot_be_reached_is_named_with_the_reason() {
-        let refused =
-            Failure::Unconnected("dial tcp 127.0.0.1:1: connect: connection refused".to_owned());
-        let error = Error::DeadlineExceeded { last_attempt: Some(refused.to_string()) };
+        let (address, kind) = ("127.0.0.1:1".to_owned(), ConnectFailureKind::NobodyListens);
+        let reason = "connect: connection refused".to_owned();
+        let failure = ConnectFailure { address, kind, reason, network: "tcp" };
+        let refused = Failure::from(failure.clone());
+        let last_attempt = Some(refused.clone().into_interruption());
+        let error = Error::DeadlineExceeded { last_attempt };
+        assert_eq!((error.outcome(), error.connect_failure()), (Outcome::Unsent, Some(failure)));
         assert_eq!(
             error.to_string(),
             "context deadline exceeded: dial tcp 127.0.0.1:1: connect: connection refused"
         );
         assert_eq!(error.source().unwrap().to_string(), refused.to_string());
         assert!(Error::DeadlineExceeded { last_attempt: None }.source().is_none());
+    }
+
+    #[test]
+    fn the_wording_of_an_error_decides_nothing() {
+        let text = "connection error: desc = \"transport: Error while dialing: dial tcp a:1: x\"";
+        let sent = Error::ConnectionLost(text.into());
+        assert_eq!((sent.outcome(), sent.connect_failure()), (Outcome::Unknown, None));
+        assert_eq!(Error::from(Failure::Unsent("EOF".to_owned())).outcome(), Outcome::Unsent);
     }
 
     #[test]
@@ -433,8 +485,9 @@ mod tests {
     #[test]
     fn errors_of_one_member_are_transient() {
         assert!(Error::Rpc(RpcError::NoLeader).is_transient());
-        assert!(Error::Rpc(RpcError::Stopped).is_transient());
-        assert!(Error::ConnectionLost(String::new()).is_transient());
+        assert!(Error::Rpc(RpcError::RaftStopped).is_transient());
+        assert!(Error::ConnectionLost("reset".into()).is_transient());
+        assert!(Error::DeadlineExceeded { last_attempt: None }.is_transient());
         assert!(!Error::Rpc(RpcError::PermissionDenied).is_transient());
     }
 }

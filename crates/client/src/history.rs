@@ -94,7 +94,7 @@ impl Client {
             match client.unary(Retry::Repeatable, "/etcdserverpb.KV/Range", &request).await {
                 Ok(RangeResponse { header, .. }) => return Ok(header.unwrap_or_default()),
                 Err(Error::Rpc(error)) if error.code() == Code::ResourceExhausted => {}
-                Err(error) if error.is_transient() => {}
+                Err(error) if error.is_of_one_member() => {}
                 Err(error) => return Err(error),
             }
             tokio::time::sleep(RETRY_PAUSE).await;

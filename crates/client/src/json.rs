@@ -99,7 +99,8 @@ impl Client {
         Ok(self.put(Put::new(key, text)).await?)
     }
 
-    /// Watches keys whose values are JSON.
+    /// Watches keys whose values are JSON. Returns at once: await [`JsonWatch::created`] before a
+    /// write that the watch must see.
     ///
     /// ```no_run
     /// # async fn example(client: retcd_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -148,6 +149,11 @@ pub struct JsonWatch<T> {
 }
 
 impl<T: DeserializeOwned> JsonWatch<T> {
+    /// As [`Subscription::created`].
+    pub async fn created(&mut self) -> Result<i64, Error> {
+        Ok(self.subscription.created().await?)
+    }
+
     /// The next change. May be dropped at any point and called again.
     ///
     /// # Errors

@@ -78,6 +78,7 @@ pub mod json;
 mod kv;
 mod lease;
 mod lock;
+mod locking;
 mod maintenance;
 mod metadata;
 mod namespace;
@@ -92,7 +93,7 @@ mod timer;
 mod txn;
 mod watch;
 
-pub use client::{Builder, Client, Config};
+pub use client::{Builder, Client};
 pub use cluster::{Consistency, Suffrage};
 #[cfg(feature = "concurrency")]
 pub use concurrency::leasing::Leasing;
@@ -105,7 +106,7 @@ pub use connection::srv::srv_endpoints;
 pub use connection::tls::Tls;
 pub use encoded::EncodedStream;
 pub use endpoints::EndpointSync;
-pub use error::{Error, Outcome};
+pub use error::{Error, Interruption, Outcome};
 pub use inspection::Inspection;
 pub use into_bytes::IntoBytes;
 pub use kv::{RangeStream, from_key_range, prefix_end, prefix_range};
@@ -117,8 +118,6 @@ pub use pages::RangePages;
 pub use request::{Compact, Delete, Get, Put, Watch};
 pub use txn::{Condition, Txn, compare, key, keys_with_prefix};
 pub use watch::cached_mirror::{CachedMirror, MirrorChange, MirrorChanges};
-#[allow(deprecated, reason = "programs that name the old type still compile")]
-pub use watch::mirror::Base;
 pub use watch::mirror::Mirror;
 pub use watch::subscription::Subscription;
 pub use watch::watcher::{Watcher, cancellation, is_progress_notify};

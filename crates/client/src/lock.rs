@@ -56,6 +56,7 @@ impl Client {
     }
 
     /// Gives up a lock, named by the key that [`Self::lock`] has returned. One that is not held is no error.
+    /// Without a timeout, this fails after 5 s.
     ///
     /// ```no_run
     /// # async fn example(client: retcd_client::Client) -> Result<(), retcd_client::Error> {
@@ -65,7 +66,9 @@ impl Client {
     /// ```
     pub async fn unlock(&self, key: impl IntoBytes) -> Result<UnlockResponse, Error> {
         let request = UnlockRequest { key: self.with_namespace(&key.into_bytes()) };
-        self.unary(Retry::Idempotent, "/v3lockpb.Lock/Unlock", &request).await
+        self.with_release_timeout()
+            .unary(Retry::Idempotent, "/v3lockpb.Lock/Unlock", &request)
+            .await
     }
 
     /// Stands for the election `name` with `value`, and waits until the lease has won.
@@ -160,10 +163,13 @@ impl Client {
         }
     }
 
-    /// Lets the next candidate lead. Having lost the leadership before is no error.
+    /// Lets the next candidate lead. Having lost the leadership before is no error. Without a
+    /// timeout, this fails after 5 s.
     pub async fn resign(&self, leader: LeaderKey) -> Result<ResignResponse, Error> {
         let request = ResignRequest { leader: Some(self.key_with_namespace(&leader)) };
-        self.unary(Retry::Proposal, "/v3electionpb.Election/Resign", &request).await
+        self.with_release_timeout()
+            .unary(Retry::Proposal, "/v3electionpb.Election/Resign", &request)
+            .await
     }
 
     fn with_namespace(&self, name: &Bytes) -> Bytes {
@@ -239,7 +245,7 @@ impl LeaderStream {
             self.replies.insert(ready!(opened)?)
         };
         let reply = ready!(replies.poll_message(context))?;
-        let ended = || Error::ConnectionLost("election stream ended".to_owned());
+        let ended = || Error::ConnectionLost("election stream ended".into());
         Poll::Ready(reply.ok_or_else(ended))
     }
 }

@@ -1,7 +1,8 @@
-//! A timer for streams that may be polled on one tokio runtime after another.
+//! Timers: one for streams that move between tokio runtimes, and an optional time limit.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::runtime::{Handle, Id};
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -29,4 +30,15 @@ pub(crate) fn current_runtime() -> Option<Id> {
 /// Whether this thread belongs to another runtime than `runtime`.
 pub(crate) fn has_left(runtime: Option<Id>) -> bool {
     current_runtime().is_some_and(|current| Some(current) != runtime)
+}
+
+/// Waits for `work`, or until `timeout` is over: then `None`.
+pub(crate) async fn within<T>(
+    timeout: Option<Duration>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    match timeout {
+        Some(timeout) => tokio::time::timeout(timeout, work).await.ok(),
+        None => Some(work.await),
+    }
 }

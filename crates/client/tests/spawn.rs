@@ -4,7 +4,6 @@
 //! that the test at the end can tell which are missing.
 
 #![allow(dead_code, reason = "the calls are only compiled")]
-#![allow(deprecated, reason = "deprecated methods are public too")]
 #![allow(clippy::needless_borrows_for_generic_args, reason = "the borrows are under test")]
 #![allow(clippy::unwrap_used, clippy::large_futures, reason = "this is a test")]
 
@@ -16,7 +15,7 @@ use retcd_client::api::etcdserverpb::CompactionRequest;
 use retcd_client::api::health::{HealthCheckRequest, health_client::HealthClient};
 use retcd_client::concurrency::{
     DoubleBarrier, Election, Entered, Leadership, Locked, Mutex, Observer, PriorityQueue, Queue,
-    RwMutex, Session, Stm, transact, transact_cloned,
+    RwMutex, Session, Stm, transact,
 };
 use retcd_client::json::JsonWatch;
 use retcd_client::naming::{
@@ -135,7 +134,6 @@ fn leases() {
     });
 }
 
-/// `transact` cannot be spawned with a body that borrows. Its twin `transact_cloned` can.
 fn transactions(owned: String, borrowed: String) {
     tokio::spawn(async move {
         let body = async |stm: &mut Stm| stm.get("key").await;
@@ -143,7 +141,7 @@ fn transactions(owned: String, borrowed: String) {
     });
     tokio::spawn(async move {
         let body = async move |stm: &mut Stm| stm.get(&owned).await;
-        transact_cloned(&any(), any(), body).await
+        transact(&any(), any(), body).await
     });
     tokio::spawn(async move {
         let key = borrowed.as_str();
@@ -152,7 +150,7 @@ fn transactions(owned: String, borrowed: String) {
             stm.put(&borrowed, value.unwrap_or_default());
             Ok::<_, Error>(())
         };
-        transact_cloned(&any(), any(), body).await
+        transact(&any(), any(), body).await
     });
 }
 
@@ -172,13 +170,10 @@ fn plain_arguments() {
         Client::hash_kv(&any(), any());
         Client::join_token(&any(), any());
         Client::leader_lost(&any());
-        Client::lease_grant(&any(), any(), any());
         Client::lease_leases(&any());
         Client::lease_renew(&any(), any());
         Client::lease_renew_alone(&any(), any());
         Client::log_in_now(&any());
-        Client::member_add(&any(), any(), any());
-        Client::member_list(&any(), any());
         Client::member_promote(&any(), any());
         Client::member_remove(&any(), any());
         Client::member_update(&any(), any(), any());
@@ -231,8 +226,10 @@ fn plain_arguments() {
         JsonWatch::next(&mut any::<JsonWatch<Vec<String>>>());
         KeepAlive::next(&mut any());
         LeaderStream::next(&mut any());
+        Leadership::lost(&any());
         Leadership::resign(any());
         Leasing::close(&any());
+        Locked::lost(&any());
         Locked::unlock(any());
         Mirror::changes(&any());
         MirrorChanges::next(&mut any());
@@ -242,6 +239,8 @@ fn plain_arguments() {
         PriorityQueue::dequeue(&any());
         Queue::dequeue(&any());
         RangePages::next(&mut any());
+        RangePages::next_with(&mut any(), &any());
+        Client::range_bounded(&any(), any());
         RangeStream::collect(any());
         RangeStream::next(&mut any());
         Registration::deregister(any());
@@ -254,6 +253,7 @@ fn plain_arguments() {
         Session::start(&any());
         Snapshot::next(&mut any());
         Subscription::created(&mut any());
+        JsonWatch::created(&mut any::<JsonWatch<String>>());
         Subscription::next(&mut any());
         Subscription::next_or_progress(&mut any());
         Watcher::cancel(&mut any(), any());

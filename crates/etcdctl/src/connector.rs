@@ -2,10 +2,22 @@
 
 use std::time::Duration;
 
-use retcd_client::{Builder, Client, Config, Error, Tls};
+use retcd_client::{Client, Error, Tls};
 use retcd_health::Shell;
 
 use crate::security::Security;
+
+/// The global flags that configure a client, apart from TLS and the login.
+#[derive(Clone, Default)]
+pub(crate) struct Config {
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) dial_timeout: Duration,
+    pub(crate) keepalive_time: Duration,
+    pub(crate) keepalive_timeout: Duration,
+    pub(crate) request_bytes_max: usize,
+    pub(crate) response_bytes_max: usize,
+    pub(crate) token: Option<String>,
+}
 
 /// The settings of a command's clients, and its login.
 #[derive(Clone)]
@@ -49,7 +61,15 @@ impl Connector {
 /// A client that has not logged in.
 pub(crate) fn build(config: &Config, tls: Option<&Tls>) -> Result<Client, Error> {
     // Commands without a time limit wait for a cluster, as in etcd, unless waiting cannot help.
-    let builder = Builder::from(config.clone()).connect_timeout(Duration::MAX).fail_fast();
+    let mut builder = Client::builder(&config.endpoints)
+        .connect_timeout(Duration::MAX)
+        .fail_fast()
+        .dial_timeout(config.dial_timeout)
+        .keep_alive(config.keepalive_time, config.keepalive_timeout)
+        .size_limits(config.request_bytes_max, config.response_bytes_max);
+    if let Some(token) = &config.token {
+        builder = builder.token(token);
+    }
     match tls {
         Some(tls) => builder.tls(tls.clone()).build(),
         None => builder.build(),

@@ -1,6 +1,6 @@
 //! Errors of requests as failures of the program.
 
-use retcd_client::{Error, RpcError};
+use retcd_client::{Error, Interruption, RpcError};
 use retcd_command_line::{Exit, Failure};
 
 use crate::diagnosis::cause;
@@ -41,17 +41,10 @@ pub(crate) fn is_unanswered(error: &Error) -> bool {
     )
 }
 
-/// The refusal by a rate limit ends with the time to wait. That by a quota begins in the same way.
-pub(crate) fn is_throttled(error: &Error) -> bool {
-    let plain = RpcError::RequestTooManyRequests;
-    let reason = error.rpc().and_then(|error| error.message().strip_prefix(plain.message()));
-    reason.is_some_and(|reason| reason.is_empty() || reason.ends_with("ms"))
-}
-
 /// Why no attempt has succeeded, for a call that has timed out.
-pub(crate) fn last_attempt(error: &Error) -> Option<&str> {
+pub(crate) fn last_attempt(error: &Error) -> Option<&Interruption> {
     match error {
-        Error::DeadlineExceeded { last_attempt } => last_attempt.as_deref(),
+        Error::DeadlineExceeded { last_attempt } => last_attempt.as_ref(),
         _ => None,
     }
 }

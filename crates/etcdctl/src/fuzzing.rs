@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, StatusCode};
-use retcd_client::{Client, Config};
+use retcd_client::Client;
 use retcd_health::Shell;
 use retcd_health::metrics::Metrics;
 
@@ -60,7 +60,7 @@ impl DetachedConsole {
         };
         let client = Client::builder(["http://member.invalid:1"]).dial_with(refuse).build();
         let connector = Connector {
-            config: Config { endpoints: Vec::new(), ..Config::default() },
+            config: crate::connector::Config::default(),
             tls: None,
             security: Security::default(),
             client: client.expect("the endpoint is valid"),

@@ -7,9 +7,11 @@
 //!
 //! Other systems than Linux have no subreapers. There the job is only the command.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
+use std::pin::pin;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
@@ -20,12 +22,42 @@ use rustix::process::{
     wait,
 };
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::{Instant, timeout};
+use tokio::sync::watch;
+use tokio::time::timeout;
 
-/// The time between SIGTERM and SIGKILL.
-const GRACE: Duration = Duration::from_secs(5);
+use crate::deadline::Deadline;
+
+/// The time that a job gets to handle SIGHUP.
+const HANGUP_GRACE: Duration = Duration::from_secs(5);
 /// Only the exit of a child raises SIGCHLD. Other changes are found by scans.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a signal to the whole job may take to arrive here too.
+const SIGNAL_DELAY: Duration = Duration::from_millis(250);
+
+/// A signal that etcdctl has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stop {
+    Interrupt,
+    Terminate,
+    /// SIGTERM, which the job's processes in etcdctl's process group have got too.
+    GroupTerminated,
+}
+
+impl From<termination::Signal> for Stop {
+    fn from(signal: termination::Signal) -> Self {
+        match signal {
+            termination::Signal::Interrupt => Stop::Interrupt,
+            termination::Signal::Terminate => Stop::Terminate,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Ending {
+    Exited(ExitStatus),
+    /// The job has got a signal because of its [`Deadline`], or was not started.
+    Expired,
+}
 
 /// Reaps all children of the process, so there must be no other job.
 pub(crate) struct Job {
@@ -34,8 +66,8 @@ pub(crate) struct Job {
     status: Option<ExitStatus>,
     /// Descendants from before the command, such as a shell's `>(tee log)`.
     inherited: BTreeSet<RawPid>,
-    /// The session in which the command has started. Daemons leave it.
-    session: Option<RawPid>,
+    /// The process group in which the command has started.
+    group: Option<RawPid>,
     exits: unix::Signal,
 }
 
@@ -49,35 +81,62 @@ impl Job {
         let inherited = has_children.then(|| descendants(&BTreeSet::new())).flatten();
         let inherited = inherited.into_iter().flatten().map(|it| it.id).collect();
         let child = descriptors::with_first_limit(|| command.spawn())?;
-        let session = Stat::read("self").map(|own| own.session);
-        Ok(Job { command: Pid::from_child(&child), status: None, inherited, session, exits })
+        let group = Stat::read("self").map(|own| own.group);
+        Ok(Job { command: Pid::from_child(&child), status: None, inherited, group, exits })
     }
 
-    /// Waits for the job, or terminates it at a signal.
+    /// Waits for the job. It is terminated at a signal or near its deadline, and killed only at that.
     pub(crate) async fn supervise(
         &mut self,
-        mut next_signal: impl AsyncFnMut() -> termination::Signal,
-    ) -> ExitStatus {
+        mut next_signal: impl AsyncFnMut() -> Stop,
+        deadlines: watch::Receiver<Deadline>,
+    ) -> Ending {
+        let is_expired = Cell::new(false);
+        let mut notice = pin!(Deadline::reached(deadlines.clone(), |it| it.terminate));
+        let next_signal = async || {
+            tokio::select! {
+                signal = next_signal() => signal,
+                () = &mut notice => {
+                    is_expired.set(true);
+                    Stop::Terminate
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            status = self.run(next_signal) => if !is_expired.get() {
+                return Ending::Exited(status);
+            },
+            () = Deadline::reached(deadlines, |it| it.kill) => drop(self.kill().await),
+        }
+        Ending::Expired
+    }
+
+    /// A command that exits by itself leaves its other processes running, such as a server that it
+    /// has started. After a signal they are terminated and awaited.
+    async fn run(&mut self, mut next_signal: impl AsyncFnMut() -> Stop) -> ExitStatus {
         let mut signal = tokio::select! {
-            status = self.wait() => return status,
+            status = self.wait_for_command() => {
+                if self.processes().is_some_and(|all| all.is_empty()) {
+                    return status;
+                }
+                match timeout(SIGNAL_DELAY, next_signal()).await {
+                    Ok(signal) => signal,
+                    Err(_) if status.code().is_some() => return status,
+                    Err(_) => Stop::Terminate,
+                }
+            }
             signal = next_signal() => signal,
         };
         // The terminal sends Ctrl-C to the command too, which may choose to continue. If it exits,
         // its background processes are left, since a shell makes them ignore SIGINT.
-        while signal == termination::Signal::Interrupt {
+        while signal == Stop::Interrupt {
             signal = tokio::select! {
                 _ = self.wait_for_command() => break,
                 signal = next_signal() => signal,
             };
         }
-        self.terminate(GRACE).await
-    }
-
-    /// Sends a signal to the command alone, unless it has been reaped.
-    pub(crate) fn signal_command(&self, signal: Signal) {
-        if self.status.is_none() {
-            let _ = kill_process(self.command, signal);
-        }
+        self.end(Signal::TERM, self.group.filter(|_| signal == Stop::GroupTerminated)).await
     }
 
     /// Waits for the command alone. Cancel safe.
@@ -91,38 +150,33 @@ impl Job {
         }
     }
 
-    /// Waits for the command and its descendants, except daemons. Cancel safe.
-    async fn wait(&mut self) -> ExitStatus {
-        let (status, session) = (self.wait_for_command().await, self.session);
-        while self.processes().is_some_and(|all| all.iter().any(|it| Some(it.session) == session)) {
-            self.pause().await;
-        }
-        status
-    }
-
     /// Kills the command and all its descendants at once.
     pub(crate) async fn kill(&mut self) -> ExitStatus {
-        self.terminate(Duration::ZERO).await
+        self.end(Signal::KILL, None).await
     }
 
     /// Returns only when no process is left, also if etcdctl may not signal them.
-    async fn terminate(&mut self, grace: Duration) -> ExitStatus {
-        let deadline = Instant::now() + grace;
-        // SIGTERM is sent once, because later processes may be part of the cleanup.
-        let mut signal = Some(if grace.is_zero() { Signal::KILL } else { Signal::TERM });
+    async fn end(&mut self, signal: Signal, spared_group: Option<RawPid>) -> ExitStatus {
+        let mut signal = Some(signal);
         loop {
             let targets = match self.processes() {
                 Some(all) if all.is_empty() => return self.wait_for_command().await,
-                Some(all) => all.iter().filter_map(|it| Pid::from_raw(it.id)).collect(),
+                Some(all) => all
+                    .iter()
+                    .filter(|it| Some(it.group) != spared_group)
+                    .filter_map(|it| Pid::from_raw(it.id))
+                    .collect(),
                 None => Vec::from_iter(self.status.is_none().then_some(self.command)),
             };
             if let Some(signal) = signal {
                 for target in targets {
-                    let _ = kill_process(target, signal);
+                    // A stopped process handles SIGTERM only when it continues.
+                    let _ = [signal, Signal::CONT].map(|signal| kill_process(target, signal));
                 }
             }
             self.pause().await;
-            signal = (Instant::now() >= deadline).then_some(Signal::KILL);
+            // SIGTERM is sent once, because later processes may be part of the cleanup.
+            signal = signal.filter(|signal| *signal == Signal::KILL);
         }
     }
 
@@ -165,7 +219,7 @@ pub(crate) fn hangup() -> impl Future<Output = ()> {
         if getsid(None) == Ok(getpid()) {
             let _ = kill_current_process_group(Signal::HUP);
         }
-        tokio::time::sleep(GRACE).await;
+        tokio::time::sleep(HANGUP_GRACE).await;
     }
 }
 
@@ -186,11 +240,11 @@ fn descendants(excluded: &BTreeSet<RawPid>) -> Option<Vec<Stat>> {
     Some(found)
 }
 
-/// Fields of `/proc/ID/stat`, which begins with `ID (NAME) STATE PARENT GROUP SESSION`.
+/// Fields of `/proc/ID/stat`, which begins with `ID (NAME) STATE PARENT GROUP`.
 struct Stat {
     id: RawPid,
     parent: RawPid,
-    session: RawPid,
+    group: RawPid,
 }
 
 impl Stat {
@@ -200,6 +254,6 @@ impl Stat {
         // The name may contain any byte.
         let ((id, _), (_, rest)) = (text.split_once(' ')?, text.rsplit_once(") ")?);
         let field = |position| rest.split(' ').nth(position)?.parse().ok();
-        Some(Stat { id: id.parse().ok()?, parent: field(1)?, session: field(3)? })
+        Some(Stat { id: id.parse().ok()?, parent: field(1)?, group: field(2)? })
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use retcd_client::concurrency::{Error, Session};
-use retcd_client::{Client, Get, RangeResponse, ResponseHeader, RpcError};
+use retcd_client::{Get, RangeResponse, ResponseHeader, RpcError};
 use retcd_command_line::{Exit, Failure};
 
 use crate::connector::Connector;
@@ -78,13 +78,12 @@ pub(crate) async fn read_key(
     if is_own { Ok(reply) } else { Err(Error::SessionExpired) }
 }
 
-/// Revokes the lease, which deletes the key. `client` has the command's timeout.
-pub(crate) async fn close(session: &Session, client: &Client) -> Result<(), Failure> {
-    session.orphan().await;
-    match client.lease_revoke(session.lease()).await {
-        Ok(_) | Err(retcd_client::Error::Rpc(RpcError::LeaseNotFound)) => Ok(()),
-        Err(error) => Err(failure::request(&error)),
-    }
+/// Revokes the lease, which deletes the key.
+pub(crate) async fn close(session: &Session, connector: &Connector) -> Result<(), Failure> {
+    let closed = tokio::time::timeout(connector.command_timeout, session.close()).await;
+    let closed =
+        closed.unwrap_or(Err(retcd_client::Error::DeadlineExceeded { last_attempt: None }));
+    closed.map_err(|error| failure::request(&error))
 }
 
 pub(crate) fn revision(header: Option<&ResponseHeader>) -> i64 {

@@ -18,7 +18,8 @@
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
 //!   decode.rs      readable values and their differences, by the crate `values`
 //!   http.rs        GET of a member's metrics                 log.rs  failure.rs
-//!   pages.rs       ranges in pages of bounded size           supervisor.rs  kills an orphaned job
+//!   deadline.rs    when a job must have ended                supervisor.rs  enforces that
+//!   witness.rs     whether a job has got SIGTERM already
 //!   transfer/      the planner and the writer of `kv`
 //!   manual.rs      docs/reference/etcdctl.md and the man pages
 //! ```
@@ -32,6 +33,7 @@ mod columns;
 mod commands;
 mod connector;
 mod console;
+mod deadline;
 mod decode;
 mod diagnosis;
 mod doctor;
@@ -49,7 +51,6 @@ mod long_call;
 #[cfg(test)]
 mod manual;
 mod overview;
-mod pages;
 mod password;
 mod print;
 mod security;
@@ -58,6 +59,7 @@ mod supervisor;
 mod survey;
 mod terminal;
 mod transfer;
+mod witness;
 
 #[cfg(test)]
 mod tests;
@@ -68,7 +70,7 @@ use std::process::ExitCode;
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
-    if args.len() > 1 && args[0] == supervisor::NAME {
+    if args.first().is_some_and(|name| name == supervisor::NAME) {
         return supervisor::main(&args[1..]);
     }
     retcd_command_line::termination::install();

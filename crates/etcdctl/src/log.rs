@@ -23,11 +23,11 @@ pub(crate) fn shadowed_environment(variable: &str) {
 }
 
 /// No endpoint could be reached before the time ran out.
-pub(crate) fn retry(last_attempt: &str) {
+pub(crate) fn retry(last_attempt: &retcd_client::Interruption) {
     eprintln!("{}", retry_line(last_attempt));
 }
 
-pub(crate) fn retry_line(last_attempt: &str) -> String {
+pub(crate) fn retry_line(last_attempt: &retcd_client::Interruption) -> String {
     let error = format!(
         "rpc error: code = DeadlineExceeded desc = latest balancer error: last connection error: {last_attempt}"
     );

@@ -18,7 +18,7 @@ use std::cell::Cell;
 use std::pin::Pin;
 use std::time::Duration;
 
-use retcd_client::{Client, Config, Error};
+use retcd_client::{Client, Error};
 use tokio::runtime::Runtime;
 
 pub(crate) use self::context::Context;
@@ -26,7 +26,7 @@ pub(crate) use self::credentials::Credentials;
 pub(crate) use self::flags::GLOBAL_FLAGS;
 use self::settings::Settings;
 pub(crate) use self::settings::printer_of;
-use crate::connector::{Connector, build};
+use crate::connector::{Config, Connector, build};
 use crate::diagnosis::{self, Stage};
 use crate::failure;
 use crate::long_call;

@@ -78,7 +78,7 @@ async fn use_lock(oracle: &Oracle, session: &Session, holds: &RefCell<Vec<Hold>>
         }
         Some(Err(_)) | None => return,
     };
-    if name != RW_MUTEX
+    if name == ELECTION
         && oracle.below(3) == 0
         && let Some(Ok(second)) = attempt().await
     {
@@ -90,7 +90,8 @@ async fn use_lock(oracle: &Oracle, session: &Session, holds: &RefCell<Vec<Hold>>
     };
     let hold = Hold { name, token, is_shared };
     let conflicts = |other: &Hold| {
-        other.name == name && other.token != token && !(other.is_shared && is_shared)
+        let is_same_leader = name == ELECTION && other.token == token;
+        other.name == name && !is_same_leader && !(other.is_shared && is_shared)
     };
     oracle.check(EXCLUSION, !holds.borrow().iter().any(conflicts), name);
     holds.borrow_mut().push(hold);

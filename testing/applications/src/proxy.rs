@@ -55,12 +55,14 @@ pub(crate) async fn run(oracle: &Oracle, apps: &[App], limited: &Client) -> anyh
             }
 
             let neighbor = neighbors[usize::from(oracle.below(2) == 0)];
-            let mut first = neighbor.watch(Watch::key(&key)).await;
-            let _ = timeout(LIMIT, first.created()).await;
+            let _first = timeout(LIMIT, neighbor.watch(Watch::key(&key))).await;
             let known = oracle.tick_before(Duration::ZERO).map_or(0, |tick| tick.revision);
-            let mut watch = client.watch(Watch::key(&key)).await;
-            let created = timeout(2 * LIMIT, watch.created()).await;
-            let is_now = matches!(created, Ok(Ok(revision)) if revision >= known.max(written));
+            let Ok(mut watch) = timeout(2 * LIMIT, client.watch(Watch::key(&key))).await else {
+                oracle.check_available(STARTS_NOW, false, "the watch is not created");
+                continue;
+            };
+            let created = watch.created().await;
+            let is_now = matches!(created, Ok(revision) if revision >= known.max(written));
             oracle.check_available(STARTS_NOW, is_now, format_args!("{created:?}, before {known}"));
             oracle.pace(300).await;
             let limit = if oracle.is_old_etcd { LIMIT / 10 } else { 2 * LIMIT };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use retcd_api::etcdserverpb::Member;
-use retcd_client::{Client, Config};
+use retcd_client::Client;
 use retcd_health::shadow_name;
 use retcd_http_server::http1::body::Decoder;
 use retcd_peer::wire::chunked::InPlace;
@@ -24,12 +24,8 @@ pub(crate) fn http2(input: &[u8]) -> bool {
             let connection = connection.lock().expect("nothing panics under the lock").take();
             Some(async { connection.ok_or_else(|| std::io::ErrorKind::ConnectionRefused.into()) })
         };
-        let config = Config {
-            endpoints: vec!["http://member.invalid:1".to_owned()],
-            response_bytes_max: 1 << 16,
-            ..Config::default()
-        };
-        let client = retcd_client::Builder::from(config).dial_with(dial).fail_fast().build();
+        let client = Client::builder(["http://member.invalid:1"]).size_limits(0, 1 << 16);
+        let client = client.dial_with(dial).fail_fast().build();
         let client =
             client.expect("the endpoint is valid").with_timeout(Duration::from_millis(200));
         let serve = async move {

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use tokio_rustls::rustls::{DistinguishedName, Error, RootCertStore};
+use tokio_rustls::rustls::{DistinguishedName, Error};
 
 use crate::certificates::Certificate;
 use crate::certificates::chain::Judge;
@@ -16,8 +16,6 @@ pub struct Authorities {
     /// Sorted by subject.
     pub(super) trusted: Arc<Vec<Certificate>>,
     is_of_system: bool,
-    /// For those who ask for [`Authorities::roots`].
-    pub(super) roots: OnceLock<Arc<RootCertStore>>,
 }
 
 impl Authorities {
@@ -40,7 +38,7 @@ impl Authorities {
 
     fn of(mut trusted: Vec<Certificate>, is_of_system: bool) -> Self {
         trusted.sort_by(|one, other| one.subject.cmp(&other.subject));
-        Self { trusted: Arc::new(trusted), is_of_system, roots: OnceLock::new() }
+        Self { trusted: Arc::new(trusted), is_of_system }
     }
 
     /// Whether there is none.

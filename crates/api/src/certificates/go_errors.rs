@@ -13,12 +13,7 @@ pub fn handshake_error(error: &Error) -> String {
         Error::InvalidCertificate(error) => return certificate(error),
         Error::NoCertificatesPresented => "client didn't provide a certificate",
         Error::AlertReceived(alert) => return format!("remote error: tls: {}", alert_text(*alert)),
-        Error::InvalidMessage(
-            InvalidMessage::InvalidContentType
-            | InvalidMessage::UnknownProtocolVersion
-            | InvalidMessage::MessageTooLarge
-            | InvalidMessage::InvalidEmptyPayload,
-        ) => "first record does not look like a TLS handshake",
+        _ if is_not_tls(error) => "first record does not look like a TLS handshake",
         Error::PeerIncompatible(
             PeerIncompatible::Tls12NotOffered
             | PeerIncompatible::Tls12NotOfferedOrEnabled
@@ -34,6 +29,19 @@ pub fn handshake_error(error: &Error) -> String {
         other => return format!("tls: {other}"),
     };
     format!("tls: {words}")
+}
+
+/// Whether the other side has sent something else than a TLS record.
+pub fn is_not_tls(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::InvalidMessage(
+            InvalidMessage::InvalidContentType
+                | InvalidMessage::UnknownProtocolVersion
+                | InvalidMessage::MessageTooLarge
+                | InvalidMessage::InvalidEmptyPayload,
+        )
+    )
 }
 
 /// Why one's own certificate or key, or a CA's certificate, cannot be loaded.

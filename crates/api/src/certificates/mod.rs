@@ -28,16 +28,17 @@ mod server;
 pub mod signature;
 mod time;
 mod uri;
-pub mod version1;
 
 pub use authorities::Authorities;
 pub use certificate::{Certificate, Purpose};
 #[doc(hidden)]
 pub use files::read_file;
 #[doc(hidden)]
-pub use go_errors::{handshake_error, load_error, other_host};
+pub use go_errors::{handshake_error, is_not_tls, load_error, other_host};
 pub use identity::certified_key;
 pub use names::Names;
 pub use provider::provider;
+#[doc(hidden)]
+pub use refusal::{is_other_host, is_unknown_authority};
 pub use revocation::revoked_serials;
 pub use server::ServerVerifier;

@@ -8,6 +8,9 @@ use tokio_rustls::rustls::{CertificateError, Error};
 use crate::certificates::Certificate;
 use crate::certificates::der::{Elements, INTEGER, SEQUENCE};
 
+const AUTHORITY: &str = "authority";
+const HOST: &str = "host";
+
 /// Each has its alert, which the other side receives, and its words, which are Go's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Refusal {
@@ -84,10 +87,13 @@ impl From<Refusal> for Error {
                 format!("cannot verify signature of certificate {name:?}: {algorithm}")
             }
             Refusal::Key(name, key) => format!("certificate {name:?} has {key}"),
-            Refusal::IssuerMayNotSign(name) => format!(
-                "certificate signed by unknown authority (its issuer {name:?} lacks CA:TRUE or the \
-                 key usage keyCertSign)"
-            ),
+            Refusal::IssuerMayNotSign(name) => {
+                let words = format!(
+                    "x509: certificate signed by unknown authority (its issuer {name:?} lacks \
+                     CA:TRUE or the key usage keyCertSign)"
+                );
+                return bad_certificate(AUTHORITY, words);
+            }
             Refusal::TooManySignatures => {
                 "signature check attempts limit reached while verifying certificate chain"
                     .to_owned()
@@ -105,16 +111,30 @@ impl From<Refusal> for Error {
             Refusal::Name(reason) => format!(
                 "a root or intermediate certificate is not authorized to sign for this name: {reason}"
             ),
-            Refusal::Host(text) => return bad_certificate(text),
+            Refusal::Host(text) => return bad_certificate(HOST, text),
         };
-        bad_certificate(format!("x509: {words}"))
+        bad_certificate("certificate", format!("x509: {words}"))
     }
 }
 
+/// Whether a certificate was refused because no trusted CA has signed it.
+pub fn is_unknown_authority(error: &CertificateError) -> bool {
+    *error == CertificateError::UnknownIssuer || has_subject(error, AUTHORITY)
+}
+
+/// Whether a certificate was refused because it does not name the server.
+pub fn is_other_host(error: &CertificateError) -> bool {
+    has_subject(error, HOST)
+}
+
+fn has_subject(error: &CertificateError, subject: &str) -> bool {
+    matches!(error, CertificateError::NotValidForNameContext { expected, .. } if expected.to_str() == subject)
+}
+
 /// Rustls chooses the alert by the kind of error. This is the only kind with the alert "bad certificate" that has room for
-/// words.
-fn bad_certificate(words: String) -> Error {
-    let expected = ServerName::try_from("certificate").expect("it is a valid name");
+/// words. Its name carries the `subject` of the refusal.
+fn bad_certificate(subject: &'static str, words: String) -> Error {
+    let expected = ServerName::try_from(subject).expect("it is a valid name");
     CertificateError::NotValidForNameContext { expected, presented: vec![words] }.into()
 }
 

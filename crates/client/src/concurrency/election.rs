@@ -23,9 +23,9 @@ use crate::{Client, IntoBytes, Subscription, Watch};
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use retcd_client::concurrency::{Election, Session};
-/// use retcd_client::{Client, Config};
+/// use retcd_client::Client;
 ///
-/// let session = Session::start(&Client::new(&Config::default())?).await?;
+/// let session = Session::start(&Client::builder(["127.0.0.1:2379"]).build()?).await?;
 /// let leadership = Election::new(&session, "scheduler").campaign("10.0.0.7:80").await?;
 /// leadership.proclaim("10.0.0.7:8080").await?;
 /// leadership.resign().await?;
@@ -122,6 +122,12 @@ impl Leadership {
         self.key.exists()
     }
 
+    /// Waits until another candidate may lead: the key was deleted, or its lease was not renewed in
+    /// time. The future may be dropped, and this called again.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.key.lost()
+    }
+
     /// Announces another value without another election.
     ///
     /// # Errors
@@ -130,7 +136,8 @@ impl Leadership {
         if self.key.set(value.into_bytes()).await? { Ok(()) } else { Err(Error::NotLeader) }
     }
 
-    /// Lets the next candidate lead. Having lost the leadership before is no error.
+    /// Lets the next candidate lead. Having lost the leadership before is no error. Ends within the
+    /// session's TTL.
     pub async fn resign(self) -> Result<(), Error> {
         self.key.release().await.map(|_| ())
     }

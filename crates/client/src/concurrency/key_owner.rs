@@ -12,68 +12,134 @@
 //!   whenever it appears without a user.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use super::lock_queue::{Joined, LockQueue};
-use super::queue_requests::{self, Found, Place};
+use super::queue_requests::{self, Found, Place, key_of};
 use super::requests::Requests;
-use super::session::{Liveness, Session};
+use crate::lease::liveness::Liveness;
+use crate::lease::renewed::RenewedLease;
 use crate::lease::shutdown::PendingWork;
+use crate::locking::lock;
 use crate::{Client, Error, Get, Watch};
 
 /// The pause after a failed search for a late key.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) enum Command {
+type Reply<T> = oneshot::Sender<Result<T, Error>>;
+/// Closes without a result only if the session's runtime has ended.
+pub(super) type Pending<T> = oneshot::Receiver<Result<T, Error>>;
+
+enum Command {
     /// Puts or finds the key, and adds a user.
-    Join { queue: LockQueue, value: Bytes, reply: oneshot::Sender<Result<Joined, Error>> },
+    Join { prefix: Bytes, value: Bytes, reply: Reply<(KeyUser, Found)> },
     /// Adds a user of a key that was put earlier.
     Adopt(Place),
     /// Removes a user. The reply says whether its key still existed.
     /// `is_forced` deletes the key even if it has other users.
-    Leave { place: Place, is_forced: bool, reply: Option<oneshot::Sender<Result<bool, Error>>> },
+    Leave { place: Place, is_forced: bool, reply: Option<Reply<bool>> },
 }
 
 /// A shutdown waits for the commands of an adopted session. Otherwise a command would keep a
 /// dropped session alive, and the shutdown would revoke a lease that belongs to another process.
-type Queued = (Session, Command, Option<PendingWork>);
+type Queued = (Arc<SessionKeys>, Command, Option<PendingWork>);
 
-/// The command queues by key. A queue holds at most two commands for each attempt.
-type Queues = Mutex<HashMap<Bytes, mpsc::UnboundedSender<Queued>>>;
+/// A session's lease, and the owners of its keys.
+#[derive(Debug)]
+pub(super) struct SessionKeys {
+    pub(super) lease: RenewedLease,
+    /// The command queues by key. A queue holds at most two commands for each attempt.
+    queues: Mutex<HashMap<Bytes, mpsc::UnboundedSender<Queued>>>,
+    /// The cluster sees one key per session and mutex, so the session's tasks take turns here.
+    turns: Mutex<HashMap<Bytes, Weak<tokio::sync::Mutex<()>>>>,
+}
 
-/// The owners of a session's keys.
-#[derive(Debug, Default)]
-pub(super) struct KeyOwners(Arc<Queues>);
+/// A user that the key's owner has counted. The key is deleted when its last user is dropped.
+#[derive(Debug)]
+pub(super) struct KeyUser {
+    keys: Arc<SessionKeys>,
+    pub(super) place: Place,
+    is_released: bool,
+    is_adopted: bool,
+}
 
-impl KeyOwners {
+impl SessionKeys {
+    pub(super) fn new(lease: RenewedLease) -> Arc<Self> {
+        Arc::new(SessionKeys { lease, queues: Mutex::default(), turns: Mutex::default() })
+    }
+
+    /// The local lock of the tasks that want the queue under `prefix` for themselves.
+    pub(super) fn turn(&self, prefix: &Bytes) -> Arc<tokio::sync::Mutex<()>> {
+        let mut turns = lock(&self.turns);
+        if turns.len() == turns.capacity() {
+            turns.retain(|_, turn| turn.strong_count() > 0);
+        }
+        let known = turns.entry(prefix.clone()).or_default();
+        let turn = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&turn);
+        turn
+    }
+
+    pub(super) fn join(
+        self: &Arc<Self>,
+        prefix: &Bytes,
+        value: Bytes,
+    ) -> Pending<(KeyUser, Found)> {
+        let (reply, joined) = oneshot::channel();
+        let name = key_of(prefix, self.lease.id);
+        self.send(&name, Command::Join { prefix: prefix.clone(), value, reply });
+        joined
+    }
+
+    pub(super) fn adopt(self: &Arc<Self>, place: Place) -> KeyUser {
+        self.send(&place.name, Command::Adopt(place.clone()));
+        KeyUser { keys: self.clone(), place, is_released: false, is_adopted: true }
+    }
+
     /// Queues a command, which keeps the session alive until it has run.
-    pub(super) fn send(&self, session: &Session, name: &Bytes, command: Command) {
-        let mut queues = lock(&self.0);
+    fn send(self: &Arc<Self>, name: &Bytes, command: Command) {
+        let (lease, mut queues) = (&self.lease, lock(&self.queues));
         let queue = queues.entry(name.clone()).or_insert_with(|| {
             let (queue, commands) = mpsc::unbounded_channel();
             let owner = KeyOwner {
-                client: session.client().without_timeout(),
-                liveness: session.liveness(),
+                client: lease.client.without_timeout(),
+                liveness: lease.liveness.clone(),
                 name: name.clone(),
                 users: 0,
                 places: Vec::new(),
                 has_pending_put: false,
             };
-            session.runtime().spawn(owner.run(commands, Arc::downgrade(&self.0)));
+            lease.runtime.spawn(owner.run(commands, Arc::downgrade(self)));
             queue
         });
         // Fails only if the runtime has shut down. The lease then expires.
-        let pending = session.is_adopted().then(|| session.client().holdings.pending_work());
-        let _ = queue.send((session.clone(), command, pending));
+        let pending = lease.is_adopted.then(|| lease.client.holdings.pending_work());
+        let _ = queue.send((self.clone(), command, pending));
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+impl KeyUser {
+    pub(super) fn release(mut self) -> Pending<bool> {
+        let (reply, released) = oneshot::channel();
+        self.leave(self.is_adopted, Some(reply));
+        released
+    }
+
+    fn leave(&mut self, is_forced: bool, reply: Option<Reply<bool>>) {
+        if !std::mem::replace(&mut self.is_released, true) {
+            let place = self.place.clone();
+            self.keys.send(&self.place.name, Command::Leave { place, is_forced, reply });
+        }
+    }
+}
+
+impl Drop for KeyUser {
+    fn drop(&mut self) {
+        self.leave(false, None);
+    }
 }
 
 struct KeyOwner {
@@ -88,7 +154,7 @@ struct KeyOwner {
 }
 
 impl KeyOwner {
-    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Queued>, queues: Weak<Queues>) {
+    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Queued>, keys: Weak<SessionKeys>) {
         loop {
             tokio::select! {
                 biased;
@@ -106,8 +172,9 @@ impl KeyOwner {
                 }
             }
             if self.users == 0 && !self.has_pending_put {
-                let Some(queues) = queues.upgrade() else { return };
-                let mut queues = lock(&queues);
+                assert!(self.places.is_empty(), "a key without users was deleted");
+                let Some(keys) = keys.upgrade() else { return };
+                let mut queues = lock(&keys.queues);
                 if commands.is_empty() {
                     queues.remove(&self.name);
                     return;
@@ -116,13 +183,16 @@ impl KeyOwner {
         }
     }
 
-    async fn execute(&mut self, session: &Session, command: Command) {
+    async fn execute(&mut self, session: &Arc<SessionKeys>, command: Command) {
         match command {
             Command::Join { reply, .. } if reply.is_closed() => {}
-            Command::Join { queue, value, reply } => self.join(&queue, value, reply).await,
+            Command::Join { prefix, value, reply } => {
+                self.join(session, &prefix, value, reply).await;
+            }
             Command::Adopt(place) => self.add_user(place),
             Command::Leave { place, is_forced, reply } => {
-                self.users -= 1;
+                self.users =
+                    self.users.checked_sub(1).expect("a user leaves once, after it was added");
                 if let Some(reply) = reply {
                     let _ = reply.send(self.release(session, &place, is_forced).await);
                 }
@@ -134,7 +204,7 @@ impl KeyOwner {
     /// Deletes the key unless it has users. Returns whether it existed.
     async fn release(
         &mut self,
-        session: &Session,
+        session: &Arc<SessionKeys>,
         place: &Place,
         is_forced: bool,
     ) -> Result<bool, Error> {
@@ -148,28 +218,30 @@ impl KeyOwner {
         }
         let removed = requests.until_answered(place.removal()).await?;
         self.places.retain(|other| other != place);
-        session.depends_on(&self.name, removed.header);
+        session.lease.depends_on(&self.name, removed.header);
         // An attempt whose response was lost may have deleted the key.
-        Ok(removed.succeeded || requests.has_lost_response() && !session.is_done())
+        Ok(removed.succeeded || requests.has_lost_response() && !self.liveness.is_done())
     }
 
     async fn join(
         &mut self,
-        queue: &LockQueue,
+        session: &Arc<SessionKeys>,
+        prefix: &Bytes,
         value: Bytes,
-        reply: oneshot::Sender<Result<Joined, Error>>,
+        reply: Reply<(KeyUser, Found)>,
     ) {
-        let (session, requests) = (queue.session(), self.requests());
-        let found = queue_requests::join(&requests, queue.prefix(), session.lease(), value).await;
+        let requests = self.requests();
+        let found = queue_requests::join(&requests, prefix, session.lease.id, value).await;
         self.has_pending_put |= requests.has_lost_response();
-        session.depends_on(&self.name, requests.last_header());
+        session.lease.depends_on(&self.name, requests.last_header());
         match found {
-            Ok(Found { place, is_first, earlier_value }) => {
+            Ok(found) => {
+                let (keys, place) = (session.clone(), found.place.clone());
                 self.add_user(place.clone());
-                let joined = Joined { key: queue.guard(place), is_first, earlier_value };
+                let user = KeyUser { keys, place, is_released: false, is_adopted: false };
                 // Leave now, so that the next command sees no user that has gone.
-                if let Err(Ok(joined)) = reply.send(Ok(joined)) {
-                    joined.key.forget();
+                if let Err(Ok((mut user, _))) = reply.send(Ok((user, found))) {
+                    user.is_released = true;
                     self.users -= 1;
                     self.delete_if_unused(session).await;
                 }
@@ -178,7 +250,7 @@ impl KeyOwner {
                 let may_exist = error.may_have_happened() || requests.has_lost_response();
                 let _ = reply.send(Err(error));
                 if self.users == 0 && may_exist {
-                    let leave = queue_requests::leave(&requests, queue.prefix(), session.lease());
+                    let leave = queue_requests::leave(&requests, prefix, session.lease.id);
                     self.liveness.unless_done(leave).await;
                 }
             }
@@ -192,14 +264,14 @@ impl KeyOwner {
         }
     }
 
-    async fn delete_if_unused(&mut self, session: &Session) {
+    async fn delete_if_unused(&mut self, session: &Arc<SessionKeys>) {
         if self.users > 0 {
             return;
         }
         for place in std::mem::take(&mut self.places) {
             let requests = self.requests();
             self.liveness.unless_done(queue_requests::remove(&requests, place.removal())).await;
-            session.depends_on(&self.name, requests.last_header());
+            session.lease.depends_on(&self.name, requests.last_header());
         }
     }
 

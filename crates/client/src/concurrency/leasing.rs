@@ -80,7 +80,9 @@ struct Shared {
     prefix: Bytes,
     ttl: Ttl,
     /// Replaced when it has ended.
-    session: tokio::sync::Mutex<Session>,
+    session: Mutex<Session>,
+    /// Held while the session is replaced.
+    replacing: tokio::sync::Mutex<()>,
     /// Never locked across a call.
     entries: Mutex<HashMap<Bytes, Entry>>,
 }
@@ -119,7 +121,8 @@ impl Leasing {
             client: client.clone(),
             prefix: prefix.into_bytes(),
             ttl,
-            session: tokio::sync::Mutex::new(session),
+            session: Mutex::new(session),
+            replacing: tokio::sync::Mutex::default(),
             entries: Mutex::default(),
         };
         Ok(Leasing { shared: Arc::new(shared), clones: watch::Sender::new(()) })
@@ -215,7 +218,7 @@ impl Leasing {
 
     /// Gives up all keys and ends the lease.
     pub async fn close(&self) -> Result<(), Error> {
-        let session = self.shared.session.lock().await;
+        let session = self.shared.last_session().clone();
         self.shared.lock().clear();
         session.close().await
     }
@@ -366,11 +369,16 @@ impl Shared {
 
     /// A session that is alive.
     async fn session(&self) -> Result<Session, Error> {
-        let mut session = self.session.lock().await;
-        if session.is_done() {
-            *session = Session::with_ttl(&self.client, self.ttl).await?;
+        let _replacing = self.replacing.lock().await;
+        if self.last_session().is_done() {
+            let session = Session::with_ttl(&self.client, self.ttl).await?;
+            *self.last_session() = session;
         }
-        Ok(session.clone())
+        Ok(self.last_session().clone())
+    }
+
+    fn last_session(&self) -> MutexGuard<'_, Session> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn leasing_key(&self, name: &[u8]) -> Bytes {

@@ -2,18 +2,24 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::ops::Deref;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_api::etcdserverpb::{Compare, PutRequest};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::Error;
-use super::key_owner::Command;
-use super::queue_requests::{Place, key_of};
+use super::key_owner::{KeyUser, Pending};
+use super::queue_requests::{Connection, Found, Place};
+use super::requests::Requests;
 use super::session::Session;
-use crate::{RpcError, Txn};
+use crate::backoff::exponential;
+use crate::task::Task;
+use crate::{Client, RpcError, Txn};
 
+/// The longest pause after a failed check of a held key.
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The longest that the error for an ended session waits for the cluster.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -28,14 +34,16 @@ pub(super) struct LockQueue {
 #[derive(Debug)]
 pub(super) struct QueuedKey {
     queue: LockQueue,
-    place: Place,
-    is_released: bool,
-    is_resumed: bool,
+    user: KeyUser,
 }
 
 /// A key that has had its turn while its session was alive. Every guard is made from one.
 #[derive(Debug)]
-pub(super) struct HeldKey(QueuedKey);
+pub(super) struct HeldKey {
+    key: QueuedKey,
+    /// The task that waits for the loss, and a channel that closes when it ends.
+    loss: OnceLock<(Task<()>, watch::Receiver<()>)>,
+}
 
 /// What joining a queue has found.
 #[derive(Debug)]
@@ -79,41 +87,40 @@ impl LockQueue {
             let not_found = crate::Error::Rpc(RpcError::LeaseNotFound);
             return Err(if is_gone { not_found.into() } else { Error::SessionExpired });
         }
-        let (reply, joined) = oneshot::channel();
-        let name = key_of(&self.prefix, self.session.lease());
-        self.send(&name, Command::Join { queue: self.clone(), value, reply });
-        self.wait_for(joined).await
+        let joined = wait_for(self.session.client(), self.session.keys.join(&self.prefix, value));
+        let (user, Found { is_first, earlier_value, .. }) = joined.await?;
+        Ok(Joined { key: QueuedKey { queue: self.clone(), user }, is_first, earlier_value })
+    }
+
+    /// Waits until no other task of the session has a turn in this queue.
+    pub(super) async fn turn(&self) -> Result<OwnedMutexGuard<()>, Error> {
+        tokio::select! {
+            biased;
+            turn = self.session.keys.turn(&self.prefix).lock_owned() => Ok(turn),
+            () = self.session.done() => Err(Error::SessionExpired),
+        }
+    }
+
+    pub(super) fn try_turn(&self) -> Result<OwnedMutexGuard<()>, Error> {
+        let error = if self.session.is_done() { Error::SessionExpired } else { Error::Locked };
+        self.session.keys.turn(&self.prefix).try_lock_owned().map_err(|_| error)
     }
 
     /// A key that was put earlier, maybe by another process with the same lease.
     pub(super) fn resume(&self, name: Bytes, create_revision: i64) -> HeldKey {
-        let place = Place { name, create_revision };
-        self.send(&place.name, Command::Adopt(place.clone()));
-        HeldKey(QueuedKey { queue: self.clone(), place, is_released: false, is_resumed: true })
+        let user = self.session.keys.adopt(Place { name, create_revision });
+        HeldKey { key: QueuedKey { queue: self.clone(), user }, loss: OnceLock::new() }
     }
+}
 
-    /// A user that the key's owner has counted.
-    pub(super) fn guard(&self, place: Place) -> QueuedKey {
-        QueuedKey { queue: self.clone(), place, is_released: false, is_resumed: false }
-    }
-
-    fn send(&self, name: &Bytes, command: Command) {
-        self.session.key_owners().send(&self.session, name, command);
-    }
-
-    /// Waits for the owner's reply, for at most the client's timeout.
-    async fn wait_for<T>(
-        &self,
-        reply: oneshot::Receiver<Result<T, crate::Error>>,
-    ) -> Result<T, Error> {
-        let reply = self.session.client().in_time(async { reply.await.ok().transpose() }).await?;
-        reply.ok_or(Error::SessionExpired)
-    }
+/// Waits for the reply of a key's owner, for at most the client's timeout.
+async fn wait_for<T>(client: &Client, reply: Pending<T>) -> Result<T, Error> {
+    client.in_time(async { reply.await.ok().transpose() }).await?.ok_or(Error::SessionExpired)
 }
 
 impl QueuedKey {
     pub(super) fn name(&self) -> &Bytes {
-        &self.place.name
+        &self.user.place.name
     }
 
     pub(super) fn session(&self) -> &Session {
@@ -121,12 +128,12 @@ impl QueuedKey {
     }
 
     pub(super) fn create_revision(&self) -> i64 {
-        self.place.create_revision
+        self.user.place.create_revision
     }
 
     /// The condition that the key still exists.
     pub(super) fn exists(&self) -> Compare {
-        self.place.exists()
+        self.user.place.exists()
     }
 
     /// Waits until no older key is in the queue.
@@ -138,9 +145,9 @@ impl QueuedKey {
     pub(super) async fn wait_until_first_under(&self, prefix: &Bytes) -> Result<(), Error> {
         let requests = self.session().requests();
         let waiting = async {
-            self.place.wait_for_older_keys(&requests, prefix).await?;
+            self.user.place.wait_for_older_keys(&requests, prefix).await?;
             // The key itself may have been deleted meanwhile.
-            self.place.is_queued(&requests).await
+            self.user.place.is_queued(&requests).await
         };
         match self.session().liveness().unless_done(Box::pin(waiting)).await.transpose()? {
             Some(true) => Ok(()),
@@ -152,7 +159,11 @@ impl QueuedKey {
     /// any moment, although the key still exists.
     pub(super) async fn hold(self) -> Result<HeldKey, Error> {
         let is_alive = self.session().liveness().until_certain().await;
-        if is_alive { Ok(HeldKey(self)) } else { Err(Error::SessionExpired) }
+        if is_alive {
+            Ok(HeldKey { key: self, loss: OnceLock::new() })
+        } else {
+            Err(Error::SessionExpired)
+        }
     }
 
     /// Replaces the value. Returns `false` if the key does not exist any more.
@@ -167,31 +178,60 @@ impl QueuedKey {
         Ok(self.session().client().txn(request).await?.succeeded)
     }
 
-    /// Drops this without notifying the key's owner.
-    pub(super) fn forget(mut self) {
-        self.is_released = true;
-    }
-
     /// Deletes the key, unless it has other users. Returns `false` if it no longer existed. After an
     /// error the deletion is retried in the background.
-    pub(super) async fn release(mut self) -> Result<bool, Error> {
-        let (reply, released) = oneshot::channel();
-        self.is_released = true;
-        self.queue.send(
-            self.name(),
-            Command::Leave {
-                place: self.place.clone(),
-                is_forced: self.is_resumed,
-                reply: Some(reply),
-            },
-        );
-        self.queue.wait_for(released).await
+    pub(super) async fn release(self) -> Result<bool, Error> {
+        let client = self.session().client().for_release(&self.session().liveness());
+        wait_for(&client, self.user.release()).await
     }
 }
 
 impl HeldKey {
     pub(super) async fn release(self) -> Result<bool, Error> {
-        self.0.release().await
+        self.key.release().await
+    }
+
+    /// Resolves when the key is deleted or released, or its lease may have expired.
+    pub(super) fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        let session = self.session();
+        let (_, loss) = self.loss.get_or_init(|| {
+            let (sender, loss) = watch::channel(());
+            let (requests, place) = (session.requests(), self.user.place.clone());
+            let (liveness, is_adopted) = (session.liveness(), session.keys.lease.is_adopted);
+            let _entered = session.runtime().enter();
+            let task = Task::spawn(async move {
+                let expiry = async {
+                    // An adopted lease has no deadline before its first renewal.
+                    if !is_adopted || liveness.clone().until_certain().await {
+                        liveness.until_uncertain().await;
+                    }
+                };
+                tokio::select! {
+                    () = expiry => {}
+                    () = until_deleted(&requests, &place) => {}
+                }
+                drop(sender);
+            });
+            (task, loss)
+        });
+        let mut loss = loss.clone();
+        async move { _ = loss.changed().await }
+    }
+}
+
+async fn until_deleted(requests: &Requests, place: &Place) {
+    for failures in 1.. {
+        if let Ok(is_queued) = place.is_queued(requests).await {
+            if !is_queued {
+                return;
+            }
+            // This also ends after a compaction, so only the next read decides.
+            let next = requests.last_header().map_or(0, |header| header.revision) + 1;
+            if requests.deletion(place.name.clone(), next).await.is_ok() {
+                continue;
+            }
+        }
+        tokio::time::sleep(exponential(failures, CHECK_PAUSE_MAX)).await;
     }
 }
 
@@ -199,17 +239,6 @@ impl Deref for HeldKey {
     type Target = QueuedKey;
 
     fn deref(&self) -> &QueuedKey {
-        &self.0
-    }
-}
-
-impl Drop for QueuedKey {
-    fn drop(&mut self) {
-        if !self.is_released {
-            self.queue.send(
-                self.name(),
-                Command::Leave { place: self.place.clone(), is_forced: false, reply: None },
-            );
-        }
+        &self.key
     }
 }

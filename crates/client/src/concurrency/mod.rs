@@ -46,12 +46,12 @@ pub use mutex::{Locked, Mutex};
 pub use queue::{PriorityQueue, Queue};
 pub(crate) use requests::next_event;
 pub use rw_mutex::RwMutex;
-pub(crate) use session::Liveness;
 pub use session::{SESSION_TTL, Session};
-pub use stm::{Committed, Isolation, Stm, transact, transact_cloned};
+pub use stm::{Committed, Isolation, Stm, transact};
 
 /// Errors of the recipes. The texts are those of etcd's Go package.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Error {
     /// A call failed.
     Client(crate::Error),

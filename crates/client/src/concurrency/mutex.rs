@@ -2,21 +2,22 @@
 
 use bytes::Bytes;
 use retcd_api::etcdserverpb::Compare;
+use tokio::sync::OwnedMutexGuard;
 
 use super::lock_queue::{HeldKey, Joined, LockQueue};
 use super::{Error, Session};
 
 /// A named lock, as in Go's `concurrency.Mutex`.
 ///
-/// It belongs to the session: taking it again within the same session succeeds at once, and it is released with the last
-/// [`Locked`]. Tasks of one process that must exclude each other use a session each, or a local lock in front of this one.
+/// Unlike in Go, tasks that share a session exclude each other too. So the mutex is not reentrant: a
+/// task that locks it twice waits for itself.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use retcd_client::concurrency::{Mutex, Session};
-/// use retcd_client::{Client, Config};
+/// use retcd_client::Client;
 ///
-/// let session = Session::start(&Client::new(&Config::default())?).await?;
+/// let session = Session::start(&Client::builder(["127.0.0.1:2379"]).build()?).await?;
 /// let locked = Mutex::new(&session, "jobs").lock().await?;
 /// println!("everything we write carries the token {}", locked.fencing_token());
 /// locked.unlock().await?;
@@ -28,12 +29,13 @@ pub struct Mutex {
     queue: LockQueue,
 }
 
-/// A mutex that is held. Dropping it releases it in the background; [`Self::unlock`] waits for that. The session keeps it
-/// while another task has one of these.
+/// A mutex that is held. Dropping it releases it in the background; [`Self::unlock`] waits for that.
 #[derive(Debug)]
 #[must_use = "the mutex is released when this is dropped"]
 pub struct Locked {
     key: HeldKey,
+    /// Dropped after `key`, so that the next task puts a new key behind the waiters of other sessions.
+    _turn: Option<OwnedMutexGuard<()>>,
 }
 
 impl Mutex {
@@ -52,11 +54,12 @@ impl Mutex {
     /// # Errors
     /// [`Error::SessionExpired`] when the session ends while waiting.
     pub async fn lock(&self) -> Result<Locked, Error> {
+        let turn = self.queue.turn().await?;
         let Joined { key, is_first, .. } = self.queue.join(Bytes::new()).await?;
         if !is_first {
             key.wait_until_first().await?;
         }
-        Ok(Locked::new(key.hold().await?))
+        Ok(Locked::new(key.hold().await?, Some(turn)))
     }
 
     /// Takes the mutex if it is free.
@@ -64,9 +67,10 @@ impl Mutex {
     /// # Errors
     /// [`Error::Locked`] when it is not.
     pub async fn try_lock(&self) -> Result<Locked, Error> {
+        let turn = self.queue.try_turn()?;
         let Joined { key, is_first, .. } = self.queue.join(Bytes::new()).await?;
         if is_first {
-            return Ok(Locked::new(key.hold().await?));
+            return Ok(Locked::new(key.hold().await?, Some(turn)));
         }
         key.release().await?;
         Err(Error::Locked)
@@ -74,8 +78,8 @@ impl Mutex {
 }
 
 impl Locked {
-    pub(super) fn new(key: HeldKey) -> Self {
-        Locked { key }
+    pub(super) fn new(key: HeldKey, turn: Option<OwnedMutexGuard<()>>) -> Self {
+        Locked { key, _turn: turn }
     }
 
     /// The key that stands for the ownership.
@@ -94,7 +98,13 @@ impl Locked {
         self.key.exists()
     }
 
-    /// Releases the mutex.
+    /// Waits until another owner may have the mutex: its key was deleted, or its lease was not
+    /// renewed in time. The future may be dropped, and this called again.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.key.lost()
+    }
+
+    /// Releases the mutex. Ends within the session's TTL.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] when it had been lost before. After any other error the release is tried on in the

@@ -181,7 +181,7 @@ where
                 tracing::warn!(?key, %error, "the item of a cancelled dequeue may be lost");
             }
         });
-        let shut_down = |_| crate::Error::ConnectionLost("the runtime has shut down".to_owned());
+        let shut_down = |_| crate::Error::ConnectionLost("the runtime has shut down".into());
         let outcome = taken.await.map_err(shut_down)?;
         let _ = receipt.send(());
         if outcome? {

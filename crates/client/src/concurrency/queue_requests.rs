@@ -273,7 +273,7 @@ mod tests {
     async fn only_the_key_that_was_found_is_removed() {
         let overload = Error::Rpc(RpcError::RequestTooManyRequests);
         let replies = vec![
-            Err(Error::ConnectionLost("reset".to_owned())),
+            Err(Error::ConnectionLost("reset".into())),
             Ok(found(7)),
             Err(overload),
             Ok(TxnResponse { succeeded: true, ..Default::default() }),

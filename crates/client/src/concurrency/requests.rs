@@ -11,7 +11,7 @@ use retcd_api::etcdserverpb::{
 };
 
 use super::queue_requests::Connection;
-use super::session::Liveness;
+use crate::lease::liveness::Liveness;
 use crate::{Client, Error, Watch};
 
 /// How long the first attempt may take. The limit doubles each time, so a slow cluster still
@@ -83,12 +83,12 @@ impl Connection for Requests {
                 return Ok(response);
             }
             Ok(Err(Error::Rpc(error))) if client.reopens_after(&Error::Rpc(error.clone())) => {
-                Error::ConnectionLost(error.message().to_owned())
+                Error::ConnectionLost(error.message().into())
             }
             Ok(Err(error)) => error,
             Err(_) => {
                 state.limit = (limit * 2).min(LIMIT_MAX);
-                Error::ConnectionLost(format!("no response within {limit:?}"))
+                Error::ConnectionLost(format!("no response within {limit:?}").into())
             }
         };
         state.has_lost_response |= error.may_have_happened();

@@ -57,6 +57,6 @@ impl RwMutex {
         let queue = LockQueue::unique(&self.session, &format!("{}/{kind}", self.name));
         let key = queue.join(Bytes::new()).await?.key;
         key.wait_until_first_under(others).await?;
-        Ok(Locked::new(key.hold().await?))
+        Ok(Locked::new(key.hold().await?, None))
     }
 }

@@ -80,14 +80,15 @@ enum Write {
 
 /// Runs `body` until what it has read and written could be committed.
 ///
-/// The body may run several times, so it should change nothing but through the [`Stm`].
+/// The body may run several times, so it should change nothing but through the [`Stm`]. Each run
+/// gets a fresh clone of it: keep state between runs in a borrowed `Cell` or atomic.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), retcd_client::Error> {
 /// use retcd_client::concurrency::{Isolation, Stm, transact};
-/// use retcd_client::{Client, Config, Error};
+/// use retcd_client::{Client, Error};
 ///
-/// let client = Client::new(&Config::default())?;
+/// let client = Client::builder(["127.0.0.1:2379"]).build()?;
 /// transact(&client, Isolation::default(), async |stm: &mut Stm| {
 ///     let (from, to) = (stm.get("from").await?, stm.get("to").await?);
 ///     stm.put("from", to.unwrap_or_default());
@@ -105,75 +106,25 @@ enum Write {
 pub async fn transact<T, E: From<Error>>(
     client: &Client,
     isolation: Isolation,
-    mut body: impl AsyncFnMut(&mut Stm) -> Result<T, E>,
-) -> Result<Committed<T>, E> {
-    let mut stm = Stm::new(client, isolation);
-    loop {
-        let outcome = body(&mut stm).await;
-        if let Some(committed) = stm.finish_run(outcome).await? {
-            return Ok(committed);
-        }
-    }
-}
-
-/// As [`transact`], but each run gets a clone of `body`. Use this in a future that must be `Send`,
-/// such as a task or a handler of tonic, if the body borrows anything: with [`transact`], the
-/// compiler then reports that `Send` "is not general enough".
-///
-/// ```no_run
-/// use retcd_client::concurrency::{Isolation, Stm, transact_cloned};
-/// use retcd_client::{Client, Error};
-///
-/// async fn copy(client: &Client, from: &str, to: &str) -> Result<(), Error> {
-///     let body = async |stm: &mut Stm| {
-///         let value = stm.get(from).await?;
-///         stm.put(to, value.unwrap_or_default());
-///         Ok::<(), Error>(())
-///     };
-///     transact_cloned(client, Isolation::default(), body).await.map(drop)
-/// }
-///
-/// # fn example(client: Client) {
-/// tokio::spawn(async move { copy(&client, "a", "b").await });
-/// # }
-/// ```
-///
-/// # Errors
-/// As [`transact`].
-pub async fn transact_cloned<T, E: From<Error>>(
-    client: &Client,
-    isolation: Isolation,
     body: impl AsyncFnOnce(&mut Stm) -> Result<T, E> + Clone,
 ) -> Result<Committed<T>, E> {
     let mut stm = Stm::new(client, isolation);
     loop {
-        let outcome = body.clone()(&mut stm).await;
-        if let Some(committed) = stm.finish_run(outcome).await? {
-            return Ok(committed);
+        match body.clone()(&mut stm).await {
+            Ok(value) => {
+                let response = client.txn(stm.commit_request()).await?;
+                if response.succeeded {
+                    return Ok(Committed { value, response });
+                }
+                stm.start_over(&response);
+            }
+            Err(_) if stm.is_outdated => stm = Stm::new(client, isolation),
+            Err(error) => return Err(error),
         }
     }
 }
 
 impl Stm {
-    /// Commits a run of the body. Returns `None` if the body must run again.
-    async fn finish_run<T, E: From<Error>>(
-        &mut self,
-        outcome: Result<T, E>,
-    ) -> Result<Option<Committed<T>>, E> {
-        match outcome {
-            Ok(value) => {
-                let response = self.client.txn(self.commit_request()).await?;
-                if response.succeeded {
-                    return Ok(Some(Committed { value, response }));
-                }
-                self.start_over(&response);
-            }
-            Err(_) if self.is_outdated => *self = Stm::new(&self.client, self.isolation),
-            Err(error) => return Err(error),
-        }
-        Ok(None)
-    }
-
     fn new(client: &Client, isolation: Isolation) -> Self {
         Stm {
             client: client.clone(),
@@ -349,11 +300,10 @@ mod tests {
     use retcd_api::etcdserverpb::request_op::Request;
 
     use super::*;
-    use crate::Config;
 
     #[tokio::test]
     async fn what_was_only_read_is_checked_by_a_linearizable_request() {
-        let client = Client::new(&Config::default()).unwrap();
+        let client = Client::builder(["127.0.0.1:2379"]).build().unwrap();
         for isolation in
             [Isolation::SerializableSnapshot, Isolation::Serializable, Isolation::RepeatableReads]
         {

@@ -80,6 +80,7 @@ impl Addresses {
         if has_several {
             self.lock().refresh = Some((host.to_owned(), Instant::now() + LOOKUP_INTERVAL));
         }
+        self.lock().claims.retain(|(address, _)| found.iter().any(|it| it.ip() == address.ip()));
         self.wanted.send_replace(if has_several { found.len().min(CONNECTIONS_MAX) } else { 1 });
         has_several
     }
@@ -106,7 +107,7 @@ impl Claim {
     }
 
     /// Whether the name has several addresses, and the claimed one was not among them at the last
-    /// dial.
+    /// lookup.
     pub(crate) fn is_outdated(&self) -> bool {
         let (own, state) = (Arc::downgrade(&self.lifetime), self.addresses.lock());
         state.refresh.is_some() && !state.claims.iter().any(|(_, claim)| claim.ptr_eq(&own))
@@ -116,7 +117,7 @@ impl Claim {
     fn choose(&self, found: &[SocketAddr]) -> Option<SocketAddr> {
         let claims = &mut self.addresses.lock().claims;
         let own = Arc::downgrade(&self.lifetime);
-        claims.retain(|(address, claim)| found.contains(address) && !claim.ptr_eq(&own));
+        claims.retain(|(_, claim)| !claim.ptr_eq(&own));
         let usage = |address: &SocketAddr| {
             let live =
                 claims.iter().filter(|(of, claim)| of == address && claim.strong_count() > 0);

@@ -7,13 +7,18 @@ use std::time::Duration;
 
 use http::uri::Authority;
 use tokio::net::UnixStream;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tokio_util::io::InspectReader;
 
-use super::io::{Duplex, Io};
+use super::http2::Pings;
+use super::io::Io;
 use super::proxy;
-use crate::Error;
+use crate::connect_failure::ConnectFailure;
 use crate::connection::addresses::Claim;
+use crate::connection::end::End;
 use crate::connection::tls::Tls;
-use crate::error::Failure;
+use crate::error::Error;
 
 /// Where an endpoint listens.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +56,25 @@ impl std::fmt::Debug for OwnDial {
     }
 }
 
+/// The [builder's](crate::Builder) settings for connections.
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    pub(crate) dial_timeout: Duration,
+    pub(crate) pings: Pings,
+    pub(crate) dial: Option<OwnDial>,
+    pub(crate) fails_fast: bool,
+}
+
+impl Settings {
+    /// Checks an endpoint and the TLS files.
+    pub(super) fn dialer(&self, endpoint: &str, tls: Option<&Arc<Tls>>) -> Result<Dialer, Error> {
+        let dialer = Dialer::new(Address::parse(endpoint)?, tls, self.dial_timeout)?;
+        dialer.tls.as_ref().map_or(Ok(()), |tls| tls.check(dialer.address.host()))?;
+        let own = self.dial.clone().map(|own| (own, endpoint.to_owned()));
+        Ok(Dialer { own, fails_fast: self.fails_fast, ..dialer })
+    }
+}
+
 /// Connects to one address, as often as needed.
 #[derive(Debug, Clone)]
 pub(crate) struct Dialer {
@@ -61,6 +85,8 @@ pub(crate) struct Dialer {
     own: Option<(OwnDial, String)>,
     /// Chooses among the host's addresses. Without it, the first one that accepts is used.
     claim: Option<Claim>,
+    /// See [`Self::tentative`].
+    pub(super) patience: Option<Duration>,
     /// See [`Builder::fail_fast`](crate::Builder::fail_fast).
     pub(crate) fails_fast: bool,
 }
@@ -130,8 +156,8 @@ impl Address {
     }
 }
 
-/// The limit of those who set none, as in gRPC.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
+/// The least time for a handshake, as in gRPC. A member with a crowd of clients needs seconds.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Dialer {
     /// Prepares to dial `address`, encrypted by `tls` if the address wants or allows it.
@@ -148,21 +174,27 @@ impl Dialer {
         } else {
             None
         };
-        let timeout = if timeout.is_zero() { TIMEOUT_DEFAULT } else { timeout };
-        Ok(Dialer { address, tls, timeout, own: None, claim: None, fails_fast: false })
-    }
-
-    /// Reads the TLS files, and checks that a certificate can name the host.
-    pub(crate) fn check_tls(&self) -> Result<(), Error> {
-        self.tls.as_ref().map_or(Ok(()), |tls| tls.check(self.address.host()))
-    }
-
-    pub(crate) fn with_own(self, own: Option<&OwnDial>, endpoint: &str) -> Self {
-        Dialer { own: own.map(|own| (own.clone(), endpoint.to_owned())), ..self }
+        let timeout = if timeout.is_zero() { HANDSHAKE_TIMEOUT } else { timeout };
+        Ok(Dialer {
+            address,
+            tls,
+            timeout,
+            own: None,
+            claim: None,
+            patience: None,
+            fails_fast: false,
+        })
     }
 
     pub(crate) fn with_claim(self, claim: Claim) -> Self {
         Dialer { claim: Some(claim), ..self }
+    }
+
+    /// The same for a dial that gives up on a server that is silent for `patience`. Once a TLS server
+    /// has [replied](Tls::tentative), its signature gets the usual time.
+    pub(crate) fn tentative(self, patience: Duration) -> Self {
+        let tls = self.tls.map(|tls| Arc::new(tls.tentative()));
+        Dialer { tls, patience: Some(patience), ..self }
     }
 
     /// The same without TLS if this one has it, and the other way round.
@@ -198,33 +230,60 @@ impl Dialer {
     }
 
     /// The failure to connect, with the endpoint and the reason as in etcd's client.
-    pub(crate) fn failure(&self, reason: &str) -> Failure {
-        Failure::Unconnected(match &self.address.socket {
-            Socket::Tcp(authority) => format!("dial tcp {authority}: {reason}"),
-            Socket::Unix(path) => format!("dial unix {}: {reason}", path.display()),
-        })
+    pub(crate) fn failure(&self, End { kind, reason, .. }: End) -> ConnectFailure {
+        let (network, address) = match &self.address.socket {
+            Socket::Tcp(authority) => ("tcp", authority.to_string()),
+            Socket::Unix(path) => ("unix", path.display().to_string()),
+        };
+        ConnectFailure { address, kind, reason, network }
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// How long it may take to connect.
+    /// How long the address may take to accept a connection.
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// Connects, within the time limit.
-    pub(crate) async fn dial(&self) -> std::io::Result<Io> {
-        match tokio::time::timeout(self.timeout, self.connect()).await {
-            Ok(connected) => connected,
-            Err(_) => Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "i/o timeout")),
+    /// Applies the time limit of a handshake to `work`.
+    pub(crate) async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, End>>,
+    ) -> Result<T, End> {
+        let limit = self.timeout.max(HANDSHAKE_TIMEOUT);
+        timeout(limit, work).await.unwrap_or_else(|_| Err(End::timeout()))
+    }
+
+    /// Connects and encrypts. The caller [limits the time](Self::in_time) of the handshake.
+    pub(crate) async fn dial(&self) -> Result<Io, End> {
+        let stream = self.dial_plain().await?;
+        let Some(tls) = &self.tls else { return Ok(stream) };
+        let host = self.address.host();
+        let Some(patience) = self.patience else {
+            return tls.connect(host, stream).await.map_err(|error| End::of_dial(&error));
+        };
+        let on_reply = Arc::new(Notify::new());
+        let reply = on_reply.clone().notified_owned();
+        let stream = InspectReader::new(stream, move |_| on_reply.notify_one());
+        tokio::select! {
+            biased;
+            encrypted = tls.connect(host, stream) => encrypted.map_err(|error| End::of_dial(&error)),
+            Err(_) = timeout(patience, reply) => Err(End::timeout()),
         }
+    }
+
+    /// Connects, and leaves the encryption to the caller.
+    pub(crate) async fn dial_plain(&self) -> Result<Io, End> {
+        let limit = self.patience.map_or(self.timeout, |patience| patience.min(self.timeout));
+        let stream = timeout(limit, self.connect()).await.map_err(|_| End::timeout())?;
+        stream.map_err(|error| End::of_dial(&error))
     }
 
     async fn connect(&self) -> std::io::Result<Io> {
         if let Some(dialing) = self.own.as_ref().and_then(|(dial, endpoint)| dial.0(endpoint)) {
-            return self.encrypt(dialing.await?).await;
+            return dialing.await;
         }
         match &self.address.socket {
             Socket::Tcp(authority) => {
@@ -237,16 +296,9 @@ impl Dialer {
                     (None, None) => retcd_api::tcp::connect(host, port, None).await?,
                 };
                 stream.set_nodelay(true)?;
-                self.encrypt(stream).await
+                Ok(Box::new(stream))
             }
-            Socket::Unix(path) => self.encrypt(UnixStream::connect(path).await?).await,
-        }
-    }
-
-    async fn encrypt(&self, stream: impl Duplex + 'static) -> std::io::Result<Io> {
-        match &self.tls {
-            Some(tls) => tls.connect(self.address.host(), stream).await,
-            None => Ok(Box::new(stream)),
+            Socket::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
         }
     }
 }

@@ -1,46 +1,53 @@
 //! Opens a connection, up to the server's SETTINGS frame, or finds out why that fails.
 
-use std::io;
 use std::sync::Arc;
 
-use crate::connect_failure::{CLOSED_AFTER_HANDSHAKE, SERVER_HAS_NO_TLS, SERVER_WANTS_TLS};
-use crate::connection::dial::Dialer;
-use crate::connection::http2::{Connection, Pings};
-use crate::error::{Failure, innermost};
+use tokio::time::{Instant, timeout};
 
-pub(super) async fn connect(dialer: &Dialer, pings: Pings) -> Result<Arc<Connection>, Failure> {
-    let reason = match handshake(dialer, pings).await {
+use super::dial::Dialer;
+use super::end::{End, Reply};
+use super::http2::{Connection, Pings};
+use crate::connect_failure::ConnectFailureKind;
+use crate::timer::within;
+
+/// After a tentative dial, a reply may take this many times as long as the steps before it.
+pub(super) const REPLY_FACTOR: u32 = 4;
+
+pub(super) async fn connect(dialer: &Dialer, pings: Pings) -> Result<Arc<Connection>, End> {
+    let end = match dialer.in_time(handshake(dialer, pings)).await {
         Ok(connection) => return Ok(connection),
-        Err(reason) => reason,
+        Err(end) => end,
     };
     // etcd closes a connection with the wrong encryption without a word. So does a forwarded port with no server behind it yet.
-    if dialer.fails_fast
-        && is_closed(&reason)
-        && Box::pin(takes_other_encryption(dialer, pings)).await
-    {
-        let reason = if dialer.is_encrypted() { SERVER_HAS_NO_TLS } else { SERVER_WANTS_TLS };
-        return Err(dialer.failure(reason));
+    if dialer.fails_fast && end.reply == Reply::Closed {
+        let check = Box::pin(takes_other_encryption(dialer, pings));
+        if timeout(dialer.timeout(), check).await == Ok(true) {
+            return Err(if dialer.is_encrypted() {
+                End::of_kind(ConnectFailureKind::ServerHasNoTls, "the server does not speak TLS")
+            } else {
+                End::of_kind(ConnectFailureKind::ServerWantsTls, "the server wants TLS")
+            });
+        }
     }
-    Err(dialer.failure(&reason))
+    Err(end)
 }
 
-/// The error is the reason.
-async fn handshake(dialer: &Dialer, pings: Pings) -> Result<Arc<Connection>, String> {
-    let io = dialer.dial().await.map_err(|error| connect_reason(&error))?;
+async fn handshake(dialer: &Dialer, pings: Pings) -> Result<Arc<Connection>, End> {
+    let started = Instant::now();
+    let io = dialer.dial().await?;
     let connection = Connection::start(io, dialer.is_encrypted(), dialer.authority(), pings);
     // The kernel accepts connections for a process that hangs, and a TLS 1.3 handshake completes
     // before the server has checked the client's certificate. Only SETTINGS show that it serves.
-    let settled = tokio::time::timeout(dialer.timeout(), connection.settled()).await;
-    if let Err(reason) = settled.unwrap_or_else(|_| Err("i/o timeout".to_owned())) {
-        let is_dropped = dialer.fails_fast && dialer.is_encrypted() && is_closed(&reason);
-        return Err(if is_dropped { CLOSED_AFTER_HANDSHAKE.to_owned() } else { reason });
+    let patience = dialer.patience.map(|patience| patience + REPLY_FACTOR * started.elapsed());
+    let settled = within(patience, connection.settled()).await;
+    match settled.unwrap_or_else(|| Err(End::timeout())) {
+        Ok(()) => Ok(connection),
+        Err(end) if dialer.is_encrypted() && end.reply == Reply::Closed => Err(End::of_kind(
+            ConnectFailureKind::ClosedAfterHandshake,
+            "the server has closed after the TLS handshake",
+        )),
+        Err(end) => Err(end),
     }
-    Ok(connection)
-}
-
-/// Whether the server has ended a connection without saying why.
-fn is_closed(reason: &str) -> bool {
-    ["EOF", "eof", "connection reset", "broken pipe"].iter().any(|part| reason.contains(part))
 }
 
 /// Whether the server speaks TLS where the dialer does not, or HTTP/2 without it where the dialer does. No request is sent.
@@ -50,11 +57,5 @@ async fn takes_other_encryption(dialer: &Dialer, pings: Pings) -> bool {
         return handshake(&other, pings).await.is_ok();
     }
     // An alert, about a missing client certificate for instance, is TLS as well.
-    other.dial().await.err().is_none_or(|error| error.to_string().starts_with("remote error: tls"))
-}
-
-/// What the system says, as Go says it.
-fn connect_reason(error: &io::Error) -> String {
-    let reason = innermost(error);
-    if error.raw_os_error().is_some() { format!("connect: {reason}") } else { reason }
+    other.dial().await.err().is_none_or(|end| end.reply == Reply::Alert)
 }

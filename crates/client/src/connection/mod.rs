@@ -13,6 +13,7 @@
 pub(crate) mod addresses;
 pub(crate) mod balancer;
 pub(crate) mod dial;
+pub(crate) mod end;
 mod handshake;
 pub(crate) mod http2;
 pub(crate) mod io;

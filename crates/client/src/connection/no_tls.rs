@@ -5,7 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use super::io::{Duplex, Io};
-use crate::Error;
+use crate::connect_failure::ConnectFailureKind;
+use crate::error::Error;
 
 /// There are no settings.
 #[derive(Debug, Clone)]
@@ -21,6 +22,10 @@ impl Tls {
         None
     }
 
+    pub(super) fn tentative(&self) -> Self {
+        match self.0 {}
+    }
+
     pub(crate) fn check(&self, _: &str) -> Result<(), Error> {
         match self.0 {}
     }
@@ -29,4 +34,8 @@ impl Tls {
     pub(crate) async fn connect(&self, _: &str, _: impl Duplex + 'static) -> io::Result<Io> {
         match self.0 {}
     }
+}
+
+pub(super) fn verdict(_: &io::Error) -> Option<(ConnectFailureKind, String, bool)> {
+    None
 }

@@ -8,16 +8,19 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use retcd_api::certificates::{
-    Authorities, ServerVerifier, certified_key, handshake_error, load_error, pem, read_file,
+    Authorities, ServerVerifier, certified_key, handshake_error, is_not_tls, is_other_host,
+    is_unknown_authority, load_error, pem, read_file,
 };
+use rustls::client::{KeyShareSelection, KeyShareSelector};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::SingleCertAndKey;
+use rustls::{AlertDescription, CertificateError, ClientConfig};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::sign::SingleCertAndKey;
 
 use super::io::{Duplex, Io};
-use crate::Error;
+use crate::connect_failure::ConnectFailureKind;
+use crate::error::Error;
 
 /// How connections are encrypted, and how both sides are authenticated.
 ///
@@ -38,6 +41,7 @@ pub struct Tls {
     identity: Option<(Pem, Pem)>,
     server_name: Option<String>,
     skips_verification: bool,
+    is_tentative: bool,
 }
 
 /// Text with certificates or keys.
@@ -114,6 +118,12 @@ impl Tls {
         Some(Arc::new(Tls::new().insecure_skip_verify()))
     }
 
+    /// The same settings for a handshake that may be abandoned before the server has replied. A
+    /// TLS 1.3 server first asks for a key share, so such a handshake costs it no signature.
+    pub(super) fn tentative(&self) -> Self {
+        Tls { is_tentative: true, ..self.clone() }
+    }
+
     /// Whether connections to `host` can be encrypted.
     pub(crate) fn check(&self, host: &str) -> Result<(), Error> {
         self.for_host(host).map(|_| ())
@@ -127,7 +137,7 @@ impl Tls {
     ) -> io::Result<Io> {
         let (config, name) = self.for_host(host).map_err(io::Error::other)?;
         let encrypted = TlsConnector::from(config).connect(name, stream).await;
-        Ok(Box::new(encrypted.map_err(in_etcds_words)?))
+        Ok(Box::new(encrypted?))
     }
 
     /// The configuration and the expected name for a connection to `host`. Reads the files.
@@ -159,6 +169,9 @@ impl Tls {
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
+        if self.is_tentative {
+            config.kx_selector = &NoKeyShares;
+        }
         Ok(config)
     }
 
@@ -201,11 +214,48 @@ impl Pem {
     }
 }
 
-/// Describes a failed handshake as etcd's client does.
-fn in_etcds_words(error: io::Error) -> io::Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(reason) => io::Error::new(error.kind(), handshake_error(reason)),
-        None => error,
+/// For an error of TLS: its kind, its text as in etcd's client, and whether the server has sent it.
+pub(super) fn verdict(error: &io::Error) -> Option<(ConnectFailureKind, String, bool)> {
+    use AlertDescription as Alert;
+    use ConnectFailureKind as Kind;
+    let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
+    let kind = match error {
+        rustls::Error::InvalidCertificate(refusal) => match refusal {
+            // A new certificate from a host whose clock is ahead becomes valid by waiting.
+            CertificateError::NotValidYetContext { .. } => Kind::Other,
+            _ if is_unknown_authority(refusal) => Kind::UnknownAuthority,
+            _ if is_other_host(refusal) => Kind::WrongName,
+            _ => Kind::BadServerCertificate,
+        },
+        rustls::Error::AlertReceived(Alert::CertificateRequired) => Kind::NoClientCertificate,
+        rustls::Error::AlertReceived(
+            Alert::BadCertificate
+            | Alert::CertificateExpired
+            | Alert::CertificateRevoked
+            | Alert::CertificateUnknown
+            | Alert::UnknownCA
+            | Alert::UnsupportedCertificate,
+        ) => Kind::BadClientCertificate,
+        rustls::Error::AlertReceived(Alert::HandshakeFailure | Alert::ProtocolVersion) => {
+            Kind::HandshakeRefused
+        }
+        _ if is_not_tls(error) => Kind::ServerHasNoTls,
+        _ => Kind::Other,
+    };
+    Some((kind, handshake_error(error), matches!(error, rustls::Error::AlertReceived(_))))
+}
+
+/// Sends no key share with the first hello, as RFC 8446 allows in section 4.2.8.
+#[derive(Debug)]
+struct NoKeyShares;
+
+impl KeyShareSelector for NoKeyShares {
+    fn select_key_shares(
+        &self,
+        _: Option<usize>,
+        _: &[&'static dyn SupportedKxGroup],
+    ) -> KeyShareSelection {
+        KeyShareSelection::new()
     }
 }
 
@@ -223,6 +273,19 @@ mod tests {
         assert!(missing.to_string().starts_with("open /nowhere/ca.crt: "), "{missing}");
         let empty = Tls::new().ca_pem("nothing").for_host("h").unwrap_err();
         assert_eq!(empty.to_string(), "no certificate in Text(..)");
+    }
+
+    #[tokio::test]
+    async fn a_server_signs_a_tentative_handshake_only_after_a_second_hello() {
+        let authority = retcd_testkit::Authority::new();
+        authority.sign("server", &["localhost"]);
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let tls = Tls::new().ca_file(authority.path("ca.crt")).tentative();
+        let acceptor = authority.acceptor("server", &["h2"], false);
+        let (_client, server) =
+            tokio::try_join!(tls.connect("localhost", near), acceptor.accept(far)).unwrap();
+        let kind = server.get_ref().1.handshake_kind();
+        assert_eq!(kind, Some(rustls::HandshakeKind::FullWithHelloRetryRequest));
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub(crate) const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 
 /// How long the first answer may take. Until it comes the lease's time to live is unknown.
 const FIRST_ANSWER: Duration = Duration::from_secs(5);
+/// The limit of a release if the client has no timeout: the shortest TTL that outlasts an election.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before a renewal is repeated whose stream broke off.
 const REPEAT_PAUSE: Duration = Duration::from_millis(250);
 
@@ -70,12 +72,6 @@ impl Client {
         Ok(Lease { id: LeaseId(granted.id), ttl, header: granted.header.unwrap_or_default() })
     }
 
-    /// Grants a lease of `ttl` seconds; the server chooses the id when `id` is 0.
-    #[deprecated(note = "use `grant_lease`, whose time to live is a `Duration`")]
-    pub async fn lease_grant(&self, ttl: i64, id: i64) -> Result<LeaseGrantResponse, Error> {
-        self.grant(ttl.into(), id.into()).await
-    }
-
     pub(crate) async fn grant(&self, ttl: Ttl, id: LeaseId) -> Result<LeaseGrantResponse, Error> {
         let request = LeaseGrantRequest { ttl: ttl.seconds, id: id.0 };
         // A late duplicate could recreate a lease with a chosen ID after its revocation.
@@ -83,7 +79,7 @@ impl Client {
         self.unary(retry, LEASE_GRANT, &request).await
     }
 
-    /// Ends a lease and deletes its keys.
+    /// Ends a lease and deletes its keys. Without a timeout, this fails after 5 s.
     ///
     /// If a response is lost and the lease is gone at the next attempt, the call succeeds with an
     /// empty header.
@@ -97,17 +93,22 @@ impl Client {
     /// ```
     pub async fn lease_revoke(&self, id: impl Into<LeaseId>) -> Result<LeaseRevokeResponse, Error> {
         let request = LeaseRevokeRequest { id: id.into().0 };
-        let request = &request;
+        let (request, client) = (&request, &self.with_release_timeout());
         let send = |attempt: Attempt| async move {
             let is_repetition = attempt.is_repetition;
-            match self.send(attempt, LEASE_REVOKE, request).await {
+            match client.send(attempt, LEASE_REVOKE, request).await {
                 Err(Failure::Answered(RpcError::LeaseNotFound)) if is_repetition => {
                     Ok(LeaseRevokeResponse { header: Some(ResponseHeader::default()) })
                 }
                 answered => answered.and_then(decode),
             }
         };
-        self.attempt(Retry::Proposal, None, send).await
+        client.attempt(Retry::Proposal, None, send).await
+    }
+
+    /// The same client for a release under a lease whose TTL it does not know.
+    pub(crate) fn with_release_timeout(&self) -> Self {
+        self.with_timeout(self.timeout.unwrap_or(RELEASE_TIMEOUT))
     }
 
     /// The remaining time to live of a lease in seconds, and the one that it was granted with; -1 means that there is no

@@ -204,6 +204,7 @@ impl Lane {
     }
 
     fn adopt(&mut self, opened: Opened) {
+        assert!(opened.sent <= self.waiting.len(), "a new stream has a prefix of the renewals");
         for renewal in self.waiting.iter().skip(opened.sent) {
             opened.stream.send(&LeaseKeepAliveRequest { id: renewal.id });
         }
@@ -274,9 +275,9 @@ async fn open(
 }
 
 fn ended() -> Error {
-    Error::ConnectionLost("lease keep-alive stream ended".to_owned())
+    Error::ConnectionLost("lease keep-alive stream ended".into())
 }
 
 fn stalled() -> Error {
-    Error::ConnectionLost("lease keep-alive stream gives no answers".to_owned())
+    Error::ConnectionLost("lease keep-alive stream gives no answers".into())
 }

@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use crate::attempts::within;
-use crate::concurrency::Liveness;
+use super::liveness::Liveness;
 use crate::connection::http2::CustomMetadata;
 use crate::identity::Identity;
+use crate::timer::within;
 use crate::{Client, Code, Error, RpcError};
 
 /// The limit of a shutdown if the client has no timeout.
@@ -66,12 +66,15 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// A lease could not be revoked within the client's timeout, by default 10 s. It then expires,
-    /// unless another call of this method succeeds.
+    /// A lease could not be revoked within its TTL, or the client's timeout, by default 10 s. It
+    /// then expires, unless another call of this method succeeds.
     pub async fn shutdown(&self) -> Result<(), Error> {
         let client = self.with_timeout(self.timeout.unwrap_or(SHUTDOWN_TIMEOUT));
         self.holdings.is_shut_down.store(true, Ordering::SeqCst);
-        let pending = within(client.timeout, self.holdings.pending.closed()).await;
+        let limits = self.holdings.lock().1.values().map(|it| it.liveness.release_limit()).max();
+        // The other half is for the revocations.
+        let limit = limits.into_iter().chain(client.timeout).min().map(|limit| limit / 2);
+        let pending = within(limit, self.holdings.pending.closed()).await;
         let pending = pending.ok_or(Error::DeadlineExceeded { last_attempt: None });
         let (sessions, mut revocations) = (self.holdings.lock().1.clone(), JoinSet::new());
         for (number, Held { lease, liveness, renewing, identity, metadata }) in sessions {
@@ -84,8 +87,8 @@ impl Client {
             };
             revocations.spawn(async move {
                 // Holders learn of the end before another process can get their locks.
-                within(client.timeout, liveness.done()).await;
-                client.revoke_if_exists(lease).await?;
+                within(limit, liveness.clone().done()).await;
+                client.revoke_in_time(lease, &liveness).await?;
                 client.holdings.remove(number);
                 Ok(())
             });
@@ -93,8 +96,17 @@ impl Client {
         revocations.join_all().await.into_iter().chain([pending]).collect()
     }
 
-    pub(crate) async fn revoke_if_exists(&self, lease: i64) -> Result<(), Error> {
-        match self.lease_revoke(lease).await {
+    /// The same client, whose calls end when the lease's expiry makes a release pointless.
+    pub(crate) fn for_release(&self, liveness: &Liveness) -> Self {
+        self.with_timeout(liveness.release_limit().min(self.timeout.unwrap_or(Duration::MAX)))
+    }
+
+    pub(crate) async fn revoke_in_time(
+        &self,
+        lease: i64,
+        liveness: &Liveness,
+    ) -> Result<(), Error> {
+        match self.for_release(liveness).lease_revoke(lease).await {
             Ok(_) | Err(Error::Rpc(RpcError::LeaseNotFound)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -7,19 +7,20 @@
 use std::future::{Ready, ready};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use hyper_util::rt::TokioIo;
 use retcd_api::http2::frame::{HEAD_BYTES, Head, kind};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint as Destination};
 use tower_service::Service;
 
 use crate::connection::dial::Dialer;
+use crate::connection::end::End;
 use crate::connection::io::Io;
-use crate::error::innermost;
+use crate::error::{Failure, innermost};
 
 #[derive(Debug, Clone)]
 pub(super) struct Connection {
@@ -39,25 +40,23 @@ impl Connection {
     /// Connects, and waits until the connection is ready.
     pub(super) async fn open(dialer: &Dialer, destination: &Destination) -> Result<Self, String> {
         let open = async {
-            let io = dialer.dial().await.map_err(|error| innermost(&error))?;
-            let (sender, mut phase) = watch::channel(Phase::Connecting);
-            let shared = Arc::new(Shared { phase: sender, is_encrypted: OnceLock::new() });
-            let socket = Socket { io, frames: Frames::default(), shared: shared.clone() };
-            let connector = Connector { socket: Some(socket), shared: shared.clone() };
-            let channel = destination.connect_with_connector(connector).await;
-            let channel = channel.map_err(|error| innermost(&error))?;
-            if shared.is_encrypted() {
+            let is_encrypted = has_tls(destination).await;
+            let io = if is_encrypted { dialer.dial_plain().await? } else { dialer.dial().await? };
+            let (channel, shared) = start(io, destination, is_encrypted).await?;
+            if is_encrypted {
                 shared.enter(Phase::Ready);
             }
+            let mut phase = shared.phase.subscribe();
             let _ = phase.wait_for(|phase| *phase != Phase::Connecting).await;
             if let Phase::Closed(reason) = &*phase.borrow() {
-                return Err(reason.clone());
+                return Err(End::new(reason));
             }
             Ok(Connection { channel, phase })
         };
-        let opened = tokio::time::timeout(dialer.timeout(), Box::pin(open)).await;
-        let opened = opened.unwrap_or_else(|_| Err("i/o timeout".to_owned()));
-        opened.map_err(|reason| dialer.failure(&reason).to_string())
+        dialer
+            .in_time(Box::pin(open))
+            .await
+            .map_err(|end| Failure::from(dialer.failure(end)).to_string())
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -70,26 +69,38 @@ impl Connection {
     }
 }
 
+/// Lets tonic start its channel on `io`.
+async fn start(
+    io: Io,
+    destination: &Destination,
+    is_encrypted: bool,
+) -> Result<(Channel, Arc<Shared>), End> {
+    let shared = Arc::new(Shared { phase: watch::Sender::new(Phase::Connecting), is_encrypted });
+    let socket = Socket { io, frames: Frames::default(), shared: shared.clone() };
+    let connector = Connector { socket: Some(socket), shared: shared.clone() };
+    let channel = destination.connect_with_connector(connector).await;
+    Ok((channel.map_err(|error| End::new(innermost(&error)))?, shared))
+}
+
+/// Whether tonic encrypts connections to `destination`. It hides that setting, so this reads the
+/// first byte that it writes to a pipe.
+async fn has_tls(destination: &Destination) -> bool {
+    const TLS_HANDSHAKE_RECORD: u8 = 22;
+    let (near, mut far) = tokio::io::duplex(1);
+    tokio::select! {
+        first = far.read_u8() => first.is_ok_and(|first| first == TLS_HANDSHAKE_RECORD),
+        _ = start(Box::new(near), destination, true) => false,
+    }
+}
+
 /// The state that the socket and its connector update.
 struct Shared {
     phase: watch::Sender<Phase>,
-    /// Whether tonic uses TLS on the socket. Set by the first write.
-    is_encrypted: OnceLock<bool>,
+    /// Whether tonic uses TLS on the socket.
+    is_encrypted: bool,
 }
 
 impl Shared {
-    fn is_encrypted(&self) -> bool {
-        self.is_encrypted.get() == Some(&true)
-    }
-
-    /// tonic's endpoint hides its TLS settings, so the first byte decides.
-    fn note_written(&self, bytes: &[u8]) {
-        const TLS_HANDSHAKE_RECORD: u8 = 22;
-        if let Some(first) = bytes.first() {
-            self.is_encrypted.get_or_init(|| *first == TLS_HANDSHAKE_RECORD);
-        }
-    }
-
     fn enter(&self, next: Phase) {
         self.phase.send_if_modified(|phase| {
             let is_open = !matches!(phase, Phase::Closed(_));
@@ -184,7 +195,7 @@ impl AsyncRead for Socket {
         if matches!(poll, Poll::Ready(Ok(()))) && input.is_empty() && buffer.remaining() > 0 {
             self.shared.enter(Phase::Closed(CLOSED.to_owned()));
         }
-        if self.shared.is_encrypted() {
+        if self.shared.is_encrypted {
             return self.checked(poll);
         }
         while let Some(kind) = self.frames.next(&mut input) {
@@ -206,7 +217,6 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.shared.note_written(bytes);
         let poll = Pin::new(&mut self.io).poll_write(context, bytes);
         self.checked(poll)
     }
@@ -216,9 +226,6 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        for slice in slices {
-            self.shared.note_written(slice);
-        }
         let poll = Pin::new(&mut self.io).poll_write_vectored(context, slices);
         self.checked(poll)
     }

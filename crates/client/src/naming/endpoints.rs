@@ -85,9 +85,9 @@ impl Endpoint {
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use retcd_client::concurrency::Session;
 /// use retcd_client::naming::{Endpoint, Endpoints};
-/// use retcd_client::{Client, Config};
+/// use retcd_client::Client;
 ///
-/// let client = Client::new(&Config::default())?;
+/// let client = Client::builder(["127.0.0.1:2379"]).build()?;
 /// let session = Session::start(&client).await?;
 /// let service = Endpoints::new(&client, "my-service")?;
 /// let here = Endpoint::new("10.0.0.7:80");

@@ -22,6 +22,7 @@ pub use resolver::{BalancedChannel, Policy, Resolver, ServiceChannel, resolve, r
 
 /// Errors of service discovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Error {
     /// A call failed.
     Client(crate::Error),

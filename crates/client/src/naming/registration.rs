@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{Endpoint, Endpoints, Error};
 use crate::backoff::exponential;
@@ -13,8 +13,6 @@ use crate::connection::dial::Address;
 use crate::{Client, Get, Put, RpcError, Ttl, Txn, Watch};
 
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The shortest time for which a revocation is tried.
-const REVOKE_SECONDS_MIN: u64 = 5;
 
 /// A registered endpoint; see [`Endpoints::register`].
 ///
@@ -91,7 +89,7 @@ impl Registration {
 }
 
 fn shut_down() -> crate::Error {
-    crate::Error::ConnectionLost("the runtime of the registration has shut down".to_owned())
+    crate::Error::ConnectionLost("the runtime of the registration has shut down".into())
 }
 
 struct Registrar {
@@ -178,13 +176,12 @@ impl Registrar {
         }
     }
 
-    /// Revokes the leases. After their TTL there is no point in trying.
     async fn revoke(self) -> Result<(), crate::Error> {
-        let seconds = self.ttl.seconds.unsigned_abs().max(REVOKE_SECONDS_MIN);
-        for session in self.session.into_iter().chain(self.previous) {
-            let closed = timeout(Duration::from_secs(seconds), session.close()).await;
-            closed.unwrap_or(Err(crate::Error::DeadlineExceeded { last_attempt: None }))?;
-        }
-        Ok(())
+        let close = async |session: Option<Session>| match session {
+            Some(session) => session.close().await,
+            None => Ok(()),
+        };
+        let (current, previous) = tokio::join!(close(self.session), close(self.previous));
+        current.and(previous)
     }
 }

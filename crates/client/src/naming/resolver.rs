@@ -107,9 +107,9 @@ impl ServiceChannel {
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use retcd_api::etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient};
 /// use retcd_client::naming::resolve;
-/// use retcd_client::{Client, Config};
+/// use retcd_client::Client;
 ///
-/// let client = Client::new(&Config::default())?;
+/// let client = Client::builder(["127.0.0.1:2379"]).build()?;
 /// let service = resolve(&client, "etcd:///my-service").await?;
 /// let mut stub = MaintenanceClient::new(service.channel());
 /// stub.status(StatusRequest {}).await?;
@@ -126,8 +126,8 @@ pub async fn resolve(client: &Client, target: &str) -> Result<BalancedChannel, E
 /// Resolves like [`resolve`]. `connect` returns the destination of each endpoint, for instance another address or time
 /// limits, or `None` to ignore it, for instance because of its metadata.
 ///
-/// A destination may have tonic's own `tls_config`, if the endpoint is registered without a
-/// scheme. Otherwise `https` selects this library's TLS.
+/// A destination with tonic's own `tls_config` is encrypted by tonic alone. Otherwise an endpoint
+/// that is registered with a scheme gets this library's TLS if its destination has `https`.
 pub async fn resolve_with(
     client: &Client,
     target: &str,
@@ -214,11 +214,6 @@ impl BalancedChannel {
     pub fn endpoints(&self) -> watch::Receiver<BTreeMap<String, Endpoint>> {
         self.endpoints.clone()
     }
-}
-
-// Part of the released API.
-impl Drop for BalancedChannel {
-    fn drop(&mut self) {}
 }
 
 /// Always ready: a call itself waits for a connection.

@@ -276,7 +276,7 @@ impl Shared {
     }
 
     fn is_connected(&self, state: &State) -> bool {
-        state.error.is_none() && self.client.balancer.has_healthy_endpoint()
+        state.error.is_none() && self.client.balancer.slots.has_healthy()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -483,7 +483,7 @@ mod tests {
 
     fn mirror(kvs: &[KeyValue]) -> CachedMirror {
         let kvs = kvs.iter().map(|kv| (kv.key.clone(), kv.clone())).collect();
-        let client = Client::new(&crate::Config::default()).unwrap();
+        let client = Client::builder(["127.0.0.1:2379"]).build().unwrap();
         let shared = Shared::new(&client, Bytes::new(), kvs, at(1));
         shared.lock().has_follower = true;
         CachedMirror { shared }

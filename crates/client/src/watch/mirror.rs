@@ -68,13 +68,9 @@ impl Mirror {
     }
 
     /// What has changed since, in order, without end.
-    #[allow(clippy::unused_async, reason = "the signature is released")]
+    #[allow(clippy::unused_async, reason = "the manual shows it with `await`")]
     pub async fn changes(&self) -> Subscription {
         let watch = Watch::prefix(self.prefix.clone()).from_revision(self.header.revision + 1);
         self.client.watch_after(watch, &self.header)
     }
 }
-
-/// The keys of a [`Mirror`] at its revision.
-#[deprecated(note = "is `RangePages` now")]
-pub type Base = RangePages;

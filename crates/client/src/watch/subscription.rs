@@ -45,8 +45,8 @@ pub struct Subscription {
 impl Client {
     /// Watches one key or range. The timeout of the client does not apply.
     ///
-    /// Returns at once. Without a start revision the watch sees the events after the server has created it;
-    /// [`Subscription::created`] waits for that.
+    /// When this returns, the watch sees every later write: without a start revision it waits until a
+    /// member has created the watch. If that fails, [`Subscription::next`] returns the error.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), retcd_client::Error> {
@@ -60,12 +60,17 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    #[allow(clippy::unused_async, reason = "callers should not depend on that it need not wait")]
     pub async fn watch(&self, request: impl Into<WatchCreateRequest>) -> Subscription {
-        self.subscribe(request)
+        let request = request.into();
+        let starts_now = request.start_revision == 0;
+        let mut subscription = self.subscribe(request);
+        if starts_now {
+            let _ = subscription.created().await;
+        }
+        subscription
     }
 
-    /// As [`Self::watch`], which never waits.
+    /// As [`Self::watch`], but never waits.
     pub(crate) fn subscribe(&self, request: impl Into<WatchCreateRequest>) -> Subscription {
         self.watch_after(request, &ResponseHeader::default())
     }

@@ -51,11 +51,12 @@ async fn campaign(session: &Session, name: &[u8], proposal: &[u8]) -> Result<(),
         Ok((read_key(&lease, leadership.key(), leadership.create_revision()).await?, leadership))
     });
     let lead = async {
-        let (own, _leadership) =
+        let (own, leadership) =
             lease_session::acquire(&lease, &mut interrupts, EXPIRED, attempt).await?;
-        lease_session::hold(lease.done(), &mut interrupts, EXPIRED, session.printer, &own).await
+        lease_session::hold(leadership.lost(), &mut interrupts, EXPIRED, session.printer, &own)
+            .await
     };
-    lead.await.and(lease_session::close(&lease, &session.client()).await)
+    lead.await.and(lease_session::close(&lease, session.connector()).await)
 }
 
 async fn listen(session: &Session, name: &[u8]) -> Result<(), Failure> {

@@ -1,8 +1,8 @@
 //! `lock`: acquires a named lock, which one process at a time can hold.
 //!
 //! With a command, the lock is held until its [job](crate::job) has ended, and its exit code is
-//! passed on. SIGTERM or the loss of the lock terminates the job. Without a command, the lock is
-//! held until an interrupt.
+//! passed on. The job ends before the lease can. Without a command, the lock is held until an
+//! interrupt.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -13,10 +13,12 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::RangeResponse;
-use retcd_client::Watch;
 use retcd_client::concurrency::{self, Locked, Mutex};
+use tokio::sync::watch;
 
+use crate::deadline::Deadline;
 use crate::interrupts::Interrupts;
+use crate::job::Ending;
 use crate::lease_session::{self, read_key, revision};
 use crate::session::Session;
 use crate::{job, supervisor};
@@ -25,16 +27,13 @@ use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::quote::quote;
 
-const WATCH_RETRY_PAUSE: Duration = Duration::from_millis(500);
-
 pub(super) const COMMAND: Command = Command {
     operands: "<lockname> [exec-command arg1 arg2 ...]",
     short: "Acquires a named lock",
     long: "Acquires a named lock.\n\n\
-           It is held until an interrupt, or while the given command runs, whose exit code is passed on. At SIGTERM, or if \
-           the lease is lost or the key deleted, the command is terminated (SIGTERM, and SIGKILL after 5 seconds). On Linux, so are all \
-           processes that it has started, and the lock is also held for its background processes, except daemons. \
-           They are killed if etcdctl dies.",
+           It is held until an interrupt, or until the given command exits, whose exit code is passed on. SIGTERM is \
+           passed on to the command. If the lease cannot be renewed, the command gets SIGTERM a fifth of the TTL before \
+           the lease can expire, and SIGKILL at that time. On Linux, so do all processes that it has started.",
     flags: &[Flag::int_of(
         "ttl",
         "10",
@@ -74,10 +73,9 @@ async fn lock(
     let result = match lease_session::acquire(&lease, &mut interrupts, expired, attempt).await {
         Err(failure) => Err(failure),
         Ok((held, locked)) => {
-            let lost = Box::pin(until_lost(&lease, &locked, &held));
             if program.is_empty() {
                 lease_session::hold(
-                    lost,
+                    locked.lost(),
                     &mut interrupts,
                     "session expired",
                     session.printer,
@@ -85,50 +83,27 @@ async fn lock(
                 )
                 .await
             } else {
-                execute(program, &locked, &held, lost, &mut interrupts).await
+                let ttl = Duration::from_secs(ttl.unsigned_abs());
+                Box::pin(execute(program, &lease, ttl, &locked, &held, &mut interrupts)).await
             }
         }
     };
-    result.and(lease_session::close(&lease, &session.client()).await)
+    result.and(lease_session::close(&lease, session.connector()).await)
 }
 
-/// Waits until the lease is lost or the key is deleted: then another client may hold the lock.
-async fn until_lost(lease: &concurrency::Session, locked: &Locked, held: &RangeResponse) {
-    let deleted = async {
-        let mut header = held.header.unwrap_or_default();
-        loop {
-            let deletions = Watch::key(locked.key()).no_put();
-            if lease.client().watch_after(deletions, &header).next().await.is_ok() {
-                return;
-            }
-            // The watch may have missed the deletion, for instance after a compaction.
-            match read_key(lease, locked.key(), locked.fencing_token()).await {
-                Ok(reply) => header = reply.header.unwrap_or_default(),
-                Err(concurrency::Error::SessionExpired) => return,
-                Err(_) => {}
-            }
-            tokio::time::sleep(WATCH_RETRY_PAUSE).await;
-        }
-    };
-    tokio::select! {
-        () = deleted => {}
-        () = lease.done() => {}
-    }
-}
-
-/// Runs the command to its end, or until the lock is `lost`.
+/// Runs the command to its end, or until the lock may be lost.
 async fn execute(
     program: &[Vec<u8>],
+    lease: &concurrency::Session,
+    ttl: Duration,
     locked: &Locked,
     held: &RangeResponse,
-    lost: impl Future<Output = ()>,
     interrupts: &mut Interrupts,
 ) -> Result<(), Failure> {
     let words: Vec<_> = program.iter().map(|word| OsStr::from_bytes(word)).collect();
     let revision = revision(held.header.as_ref()).to_string();
     let variables =
         [("ETCD_LOCK_KEY", OsStr::from_bytes(locked.key())), ("ETCD_LOCK_REV", revision.as_ref())];
-    let (mut lost, mut is_lost) = (pin!(lost), false);
     let (mut hangup, mut has_hung_up) = (pin!(job::hangup()), false);
     let next_signal = async || {
         tokio::select! {
@@ -137,26 +112,43 @@ async fn execute(
                 has_hung_up = true;
                 Signal::Terminate
             }
-            () = &mut lost, if !is_lost => {
-                is_lost = true;
-                Signal::Terminate
-            }
         }
     };
     // An exit would free the lock while the job still runs.
     termination::ignore();
-    let status = supervisor::run(&words, variables, next_signal).await.map_err(|error| {
+    let mut expiries = lease.deadlines();
+    let (sender, deadlines) =
+        watch::channel(Deadline::of_lease(*expiries.borrow_and_update(), ttl));
+    let follow_lease = async {
+        loop {
+            tokio::select! {
+                biased;
+                () = locked.lost() => break,
+                Ok(()) = expiries.changed() => sender.send_replace(Deadline::of_lease(*expiries.borrow(), ttl)),
+            };
+        }
+        sender.send_modify(|deadline| *deadline = deadline.after_loss());
+        std::future::pending().await
+    };
+    let ending = tokio::select! {
+        never = follow_lease => never,
+        ending = supervisor::run(&words, variables, next_signal, deadlines) => ending,
+    };
+    let ending = ending.map_err(|error| {
         let cause = match error.kind() {
             std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),
             _ => error.to_string(),
         };
         Failure::new(Exit::Error, format!("exec: {}: {cause}", quote(&program[0])))
     })?;
-    if is_lost {
-        let text = "session expired: the lock is lost, and the command was terminated";
-        return Err(Failure::new(Exit::Error, text));
+    match ending {
+        Ending::Exited(status) if status.success() => Ok(()),
+        Ending::Exited(status) => Err(unsuccessful(status)),
+        Ending::Expired => Err(Failure::new(
+            Exit::Error,
+            "session expired: the lock is lost, and the command was terminated",
+        )),
     }
-    if status.success() { Ok(()) } else { Err(unsuccessful(status)) }
 }
 
 fn unsuccessful(status: ExitStatus) -> Failure {

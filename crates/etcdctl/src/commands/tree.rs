@@ -8,13 +8,12 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-use retcd_client::{Error, Get};
+use retcd_client::{Error, Get, RangePages};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation, is_terminal, window};
 
 use self::drawing::Drawing;
 use self::scan::{LEVELS_MAX, Scan};
 use crate::failure;
-use crate::pages::Pages;
 use crate::print::Batched;
 use crate::print::color::{self, Line};
 use crate::session::Session;
@@ -80,7 +79,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let session = Session::open(invocation)?;
     session.printer.simple_only()?;
     let keys = Get::prefix(prefix.to_vec()).at(invocation.flags.int("rev").max(0));
-    let pages = Pages::new(&session.client(), keys, PAGE_KEYS);
+    let pages = session.client().range_pages(keys.limit(PAGE_KEYS)).bounded();
     let fits_depth =
         is_terminal && !["depth", "limit"].iter().any(|flag| invocation.flags.is_changed(flag));
     print(&session, pages, prefix, layout, fits_depth)
@@ -88,7 +87,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 
 fn print(
     session: &Session,
-    mut pages: Pages,
+    mut pages: RangePages,
     prefix: &[u8],
     layout: Layout<'_>,
     mut fits_depth: bool,
@@ -117,11 +116,10 @@ fn print(
     Ok(())
 }
 
-async fn read(pages: &mut Pages, scan: &mut Scan<'_>) -> Result<(), Error> {
+async fn read(pages: &mut RangePages, scan: &mut Scan<'_>) -> Result<(), Error> {
     while !scan.is_complete()
         && let Some(page) = pages.next().await?
     {
-        pages.pin(&page);
         for kv in &page.kvs {
             scan.add(&kv.key, (kv.key.len() + kv.value.len()) as u64);
         }

@@ -243,7 +243,7 @@ async fn execute_line(
         }
         b"watch" => match plan_of_line(args, environment) {
             Ok(plan) => {
-                let id = watcher.create(plan.request).await;
+                let id = watcher.add(plan.request);
                 handlers.insert(id, plan.handler);
             }
             Err(PlanError::NoWatch(text)) => eprintln!("Invalid command {shown} ({text})"),

@@ -157,7 +157,7 @@ impl Calls {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            let is_unsent = error.connect_failure().is_some()
+            let is_unsent = error.outcome() == retcd_client::Outcome::Unsent
                 || error.rpc() == Some(&RpcError::NotSupportedForLearner);
             let is_silent = error.rpc().is_none();
             if is_silent {

@@ -14,8 +14,6 @@ use retcd_api::retcdpb::{
 };
 use retcd_client::{Client, Error, Get, prefix_range};
 
-use crate::pages;
-
 const TIME_MAX: Duration = Duration::from_secs(1);
 const TREE_KEYS_PER_REQUEST: i64 = 500;
 const SEARCH_KEYS_PER_REQUEST: i64 = 5000;
@@ -64,7 +62,7 @@ pub(super) async fn children(
             .keys_only()
             .limit(TREE_KEYS_PER_REQUEST)
             .at(revision);
-        let page = pages::read(client, &mut get.into()).await?;
+        let page = client.range_bounded(get.into()).await?;
         if let Some(last) = response.children.last_mut() {
             last.keys -= if is_open { page.count } else { 0 };
             if started.elapsed() > TIME_MAX {
@@ -118,7 +116,7 @@ pub(super) async fn search(
     let (start, end) = prefix_range(request.prefix.to_vec());
     let from = start.max([&request.after, &b"\0"[..]].concat());
     let get = Get::range(from, end).serializable().keys_only().limit(SEARCH_KEYS_PER_REQUEST);
-    let page = pages::read(client, &mut get.into()).await?;
+    let page = client.range_bounded(get.into()).await?;
     let mut response = SearchResponse { header: page.header, ..Default::default() };
     let text = &request.text;
     let matches = |key: &[u8]| {

@@ -16,7 +16,6 @@ use retcd_key_file::lease_text;
 
 use super::etcd_keys::limit;
 use crate::overview::is_unimplemented;
-use crate::pages::Pages;
 
 /// At most this much of a value is kept, as in `Inspection.Locks`.
 pub(crate) const VALUE_BYTES: usize = 256;
@@ -95,9 +94,9 @@ pub(crate) async fn scan(
     mut budget: Budget,
     mut visit: impl FnMut(&KeyValue) -> bool,
 ) -> Result<bool, Error> {
-    let mut pages = Pages::new(client, Get::prefix(prefix.to_vec()).serializable(), PAGE_KEYS);
+    let mut pages =
+        client.range_pages(Get::prefix(prefix.to_vec()).serializable().limit(PAGE_KEYS)).bounded();
     while let Some(page) = pages.next().await? {
-        pages.pin(&page);
         for kv in &page.kvs {
             if budget.keys == 0 || budget.bytes == 0 || !visit(kv) {
                 return Ok(false);

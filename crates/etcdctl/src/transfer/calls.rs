@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use retcd_api::etcdserverpb::ResponseHeader;
-use retcd_client::{Client, Code, Error, Get, RpcError};
+use retcd_client::{Client, Error, Get};
 use retcd_command_line::Failure;
 use tokio::time::Instant;
 
 use crate::diagnosis::Denial;
-use crate::failure::{self, is_throttled};
+use crate::failure;
 use crate::print::printable;
 use crate::session::Session;
 
@@ -62,7 +62,7 @@ impl Calls {
     /// The first call of a command. It fails as quickly as `get` does.
     pub(crate) async fn first_header(&self, prefix: &[u8]) -> Result<ResponseHeader, Error> {
         match self.header_from(&self.client, prefix).await {
-            Err(error) if is_throttled(&error) => self.header(prefix).await,
+            Err(error) if error.is_throttled() => self.header(prefix).await,
             result => result,
         }
     }
@@ -129,8 +129,8 @@ impl Calls {
             match call(&self.client.with_timeout(timeout)).await {
                 Err(error) if self.is_stopped() => return Err(error),
                 // The member responds, so the wait has an end.
-                Err(error) if is_throttled(&error) => start = Instant::now(),
-                Err(error) if is_transient(&error) && start.elapsed() < self.patience() => {
+                Err(error) if error.is_throttled() => start = Instant::now(),
+                Err(error) if error.is_transient() && start.elapsed() < self.patience() => {
                     if matches!(error, Error::DeadlineExceeded { .. }) {
                         timeout = timeout.saturating_mul(2);
                     }
@@ -170,9 +170,4 @@ pub(crate) fn denied(error: &Error, permission: &str, prefix: &[u8]) -> Failure 
 /// The cheapest read that needs only the permission for `prefix`.
 fn count(prefix: &[u8]) -> Get {
     Get::key(if prefix.is_empty() { vec![0] } else { prefix.to_vec() }).count_only()
-}
-
-fn is_transient(error: &Error) -> bool {
-    let is_unavailable = |it: &RpcError| matches!(it.code(), Code::Unavailable | Code::Canceled);
-    failure::is_unanswered(error) || error.rpc().is_some_and(is_unavailable)
 }

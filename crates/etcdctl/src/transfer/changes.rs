@@ -14,7 +14,6 @@ use retcd_command_line::Failure;
 use tokio::time::Instant;
 
 use super::calls::{Calls, denied};
-use crate::failure::is_throttled;
 use crate::session::Session;
 
 /// etcd ignores a progress request while the watch lags.
@@ -87,7 +86,7 @@ impl Changes {
                 .changes(probe.clone())
                 .await
                 .err()
-                .is_none_or(|it| is_throttled(&it)),
+                .is_none_or(|it| it.is_throttled()),
             Method::Watch | Method::WatchOfAllKeys => client.has_reliable_progress().await,
         };
         let with = |client, method| Changes { calls: calls.with_client(client), method };

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_api::mvccpb::KeyValue;
-use retcd_client::{Error, Get, RpcError};
+use retcd_client::{Error, Get, RangePages, RpcError};
 use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Exit, Failure};
 use retcd_key_file::is_queued;
@@ -17,7 +17,6 @@ use super::spool::Spool;
 use super::writer::BatchSize;
 use super::{Action, Counts, Entry, ends_in_separator};
 use crate::failure;
-use crate::pages::Pages;
 use crate::print::printable;
 
 /// The revisions, version and lease of a stored key, its encryption, and its place in a page.
@@ -306,14 +305,14 @@ fn stored_bytes(step: &Entry) -> u64 {
 /// The keys of the destination, as of the target's first response.
 struct Existing<'a> {
     calls: &'a Calls,
-    pages: Pages,
+    pages: RangePages,
     page: std::vec::IntoIter<KeyValue>,
 }
 
 impl<'a> Existing<'a> {
     fn new(target: &Target<'a>, prefix: Vec<u8>) -> Self {
         let range = Get::prefix(prefix).at(target.header.revision);
-        let pages = Pages::new(target.calls.client(), range, PAGE_KEYS_MAX);
+        let pages = target.calls.client().range_pages(range.limit(PAGE_KEYS_MAX)).bounded();
         Existing { calls: target.calls, pages, page: Vec::new().into_iter() }
     }
 

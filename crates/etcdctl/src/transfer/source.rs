@@ -5,7 +5,7 @@ use std::io::Read;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use retcd_api::mvccpb::KeyValue;
-use retcd_client::{Error, Get};
+use retcd_client::{Error, Get, RangePages};
 use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Exit, Failure};
 use retcd_key_file::{Header, Record, is_queued};
@@ -14,7 +14,6 @@ use super::calls::Calls;
 use super::spool::Sorter;
 use super::{Entry, keep_common};
 use crate::diagnosis::Denial;
-use crate::pages::Pages;
 
 pub(super) const PAGE_KEYS_MAX: i64 = 10_000;
 const CONCURRENT_LEASES: usize = 64;
@@ -86,7 +85,7 @@ impl Source {
 /// Reads the keys under the header's prefix at its revision.
 pub(crate) struct Scan<'a> {
     calls: &'a Calls,
-    pages: Pages,
+    pages: RangePages,
     needs_ttls: bool,
     progress: Progress,
     pub(crate) count: u64,
@@ -95,7 +94,7 @@ pub(crate) struct Scan<'a> {
 impl<'a> Scan<'a> {
     pub(crate) fn new(calls: &'a Calls, header: &Header, needs_ttls: bool) -> Self {
         let range = Get::prefix(header.prefix.clone()).at(header.revision);
-        let pages = Pages::new(calls.client(), range, PAGE_KEYS_MAX);
+        let pages = calls.client().range_pages(range.limit(PAGE_KEYS_MAX)).bounded();
         let progress = Progress::on_terminal("read", Unit::Of("keys"), 0);
         Scan { calls, pages, needs_ttls, progress, count: 0 }
     }

@@ -57,9 +57,11 @@ async fn read(proxy: &Proxy) -> Result<(), String> {
 
 async fn watch(proxy: &Proxy) -> Result<(), String> {
     let client = proxy.users.anonymous().watching(false, false);
-    let mut watch = client.watch(Watch::key(CHECKED_KEY)).await;
     // A refused watch also proves that the cluster responds.
-    timeout(WATCH_TIMEOUT, watch.created()).await.map(drop).map_err(|_| "WATCH TIMEOUT".to_owned())
+    timeout(WATCH_TIMEOUT, client.watch(Watch::key(CHECKED_KEY)))
+        .await
+        .map(drop)
+        .map_err(|_| "WATCH TIMEOUT".to_owned())
 }
 
 /// Serves the metrics scraped from the first endpoint.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use retcd_client::{Client, Config, Tls};
+use retcd_client::{Client, Tls};
 use retcd_net::tls;
 
 use super::{Error, Settings};
@@ -24,16 +24,10 @@ pub(super) async fn client(settings: &Settings) -> Result<Client, Error> {
     if endpoints.is_empty() {
         endpoints.clone_from(&settings.endpoints);
     }
-    let config = Config {
-        endpoints,
-        dial_timeout: DIAL_TIMEOUT,
-        keepalive_time: settings.dial_keepalive_time,
-        keepalive_timeout: settings.dial_keepalive_timeout,
-        request_bytes_max: settings.send_bytes_max,
-        response_bytes_max: settings.receive_bytes_max,
-        token: None,
-    };
-    let mut builder = retcd_client::Builder::from(config);
+    let mut builder = Client::builder(endpoints)
+        .dial_timeout(DIAL_TIMEOUT)
+        .keep_alive(settings.dial_keepalive_time, settings.dial_keepalive_timeout)
+        .size_limits(settings.send_bytes_max, settings.receive_bytes_max);
     if settings.permit_without_stream {
         builder = builder.keep_alive_without_calls();
     }

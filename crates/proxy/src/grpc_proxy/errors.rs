@@ -8,11 +8,8 @@ pub(super) fn rpc(error: Error) -> RpcError {
     match error {
         Error::Rpc(error) => error,
         Error::DeadlineExceeded { .. } => RpcError::ContextDeadlineExceeded,
-        Error::ConnectionLost(text) => RpcError::other(Code::Unavailable, text),
+        Error::ConnectionLost(text) => RpcError::other(Code::Unavailable, text.to_string()),
         Error::WatchRefused(text) => RpcError::other(Code::FailedPrecondition, text),
-        Error::NoGreaterRevision
-        | Error::BadEndpoint(_)
-        | Error::BadTls(_)
-        | Error::NoEndpoints => RpcError::other(Code::Unknown, error.to_string()),
+        _ => RpcError::other(Code::Unknown, error.to_string()),
     }
 }

@@ -11,34 +11,36 @@
 //!    └───────────────failure───────────────┴──GOAWAY or close───┘
 //! ```
 //!
-//! `slot.rs` has these states, `source.rs` and `handshake.rs` connect, `monitor.rs` probes, and
-//! `replacement.rs` looks for a healthy member behind the same address.
+//! `slot.rs` has these states, and `slots.rs` the list. `link.rs` is a slot's task: it connects by
+//! `source.rs`, probes by `monitor.rs`, and looks behind the same address by `replacement.rs`.
 
+mod link;
 mod monitor;
 mod probe;
 mod replacement;
 mod slot;
+mod slots;
 mod source;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::slot::{Health, Link, Redial, Slot};
+use self::probe::Health;
+use self::slot::{Link, Slot};
+use self::slots::Slots;
 use self::source::Source;
-use crate::connection::dial::{Address, Dialer, OwnDial};
-use crate::connection::http2::{Connection, Pings};
-use crate::connection::tls::Tls;
-use crate::error::Failure;
-use crate::{Config, ConnectFailureKind, Error};
+use super::dial::Settings;
+use super::end::End;
+use super::http2::Connection;
+use super::tls::Tls;
+use crate::error::{Error, Failure};
+use crate::locking::lock;
 
-/// gRPC servers close connections that ping more often ("too many pings").
-const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
 /// How long a dial runs before the next endpoint is dialed too. So a program that makes one call
 /// usually opens one connection.
 const DIAL_STAGGER: Duration = Duration::from_millis(100);
@@ -49,26 +51,16 @@ const ELECTION_WAIT: Duration = Duration::from_secs(2);
 /// The connections of a client and its clones.
 #[derive(Debug)]
 pub(crate) struct Balancer {
-    /// For connections to further endpoints.
-    config: Config,
+    pub(crate) settings: Settings,
     /// Locked while the endpoints are replaced.
     tls: Mutex<Option<Arc<Tls>>>,
     /// How often `tls` was replaced.
     pub(crate) tls_replacements: AtomicU64,
-    pings_without_calls: bool,
-    dial: Option<OwnDial>,
-    /// See [`Builder::fail_fast`](crate::Builder::fail_fast).
-    pub(crate) fails_fast: bool,
-    /// At least one. The slots of an endpoint are adjacent. Replaced as a whole.
-    slots: RwLock<Arc<[Arc<Slot>]>>,
+    pub(crate) slots: Arc<Slots>,
     /// Where the next call starts to look for an endpoint.
     next: AtomicUsize,
-    /// The Raft term of the first response to a proposal, against which monitors detect elections.
-    pub(crate) first_term: OnceLock<u64>,
-    /// Whether a call has ever reached a server.
-    has_connected: AtomicBool,
-    /// Signals every change of the endpoints or their states. Dropping it ends their tasks.
-    changes: watch::Sender<()>,
+    /// Set once a call has reached a server.
+    pub(crate) has_connected: OnceLock<()>,
 }
 
 /// The connection for one attempt.
@@ -86,42 +78,32 @@ pub(crate) struct Route {
 /// The result of [`Balancer::pick`].
 pub(crate) enum Pick {
     Route(Route),
-    /// Pick again after the next [change](Balancer::changes), or at this time.
+    /// Pick again after the next [change](Slots::changes), or at this time.
     Wait(Option<Instant>),
 }
 
 /// Why no endpoint is connected.
 pub(crate) struct Outage {
     pub(crate) failure: Failure,
-    /// Whether the failure is recent, and no endpoint is still at its first dial.
+    /// Whether the failure is recent, and every endpoint has failed or has an overdue handshake.
     pub(crate) is_confirmed: bool,
-    /// Whether every endpoint has recently failed for a reason that waiting does not change.
+    /// Whether an endpoint's first handshake is still running.
+    pub(crate) is_pending: bool,
+    /// Whether every endpoint has failed for a reason that waiting does not change.
     pub(crate) is_permanent: bool,
 }
 
 impl Balancer {
     /// Checks the settings. Nothing is dialed yet.
     pub(crate) fn new(
-        config: &Config,
+        endpoints: &[String],
+        settings: Settings,
         tls: Option<Arc<Tls>>,
-        pings_without_calls: bool,
-        dial: Option<OwnDial>,
-        fails_fast: bool,
     ) -> Result<Self, Error> {
-        let balancer = Balancer {
-            config: config.clone(),
-            tls: Mutex::new(tls),
-            tls_replacements: AtomicU64::new(0),
-            pings_without_calls,
-            dial,
-            fails_fast,
-            slots: RwLock::new(Arc::new([])),
-            next: AtomicUsize::new(0),
-            first_term: OnceLock::new(),
-            has_connected: AtomicBool::new(false),
-            changes: watch::Sender::new(()),
-        };
-        balancer.set_endpoints(&config.endpoints)?;
+        let (tls_replacements, slots, next, has_connected) = Default::default();
+        let tls = Mutex::new(tls);
+        let balancer = Balancer { settings, tls, tls_replacements, slots, next, has_connected };
+        balancer.set_endpoints(endpoints)?;
         Ok(balancer)
     }
 
@@ -130,7 +112,7 @@ impl Balancer {
         if names.is_empty() {
             return Err(Error::NoEndpoints);
         }
-        let (tls, old) = (self.tls.lock().unwrap_or_else(PoisonError::into_inner), self.sources());
+        let (tls, old) = (lock(&self.tls), self.sources());
         let mut sources = Vec::new();
         for name in names {
             // An endpoint that is given twice has two connections.
@@ -147,7 +129,7 @@ impl Balancer {
     /// Replaces all connections by new ones with these settings. Open calls continue.
     #[cfg(feature = "tls")]
     pub(crate) fn set_tls(&self, new: Arc<Tls>) -> Result<(), Error> {
-        let mut tls = self.tls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tls = lock(&self.tls);
         let sources = self.endpoints().into_iter().map(|name| self.source(&name, Some(&new)));
         self.set_sources(&sources.collect::<Result<Vec<_>, _>>()?);
         *tls = Some(new);
@@ -156,7 +138,7 @@ impl Balancer {
     }
 
     fn set_sources(&self, sources: &[Arc<Source>]) {
-        self.edit(|list| {
+        self.slots.edit(|list| {
             let old = std::mem::take(list);
             for source in sources {
                 let len = list.len();
@@ -168,50 +150,13 @@ impl Balancer {
         });
     }
 
-    /// Gives a source one slot for each of its addresses. A slot with a connection stays.
-    fn resize(&self, source: &Arc<Source>) {
-        let is_own = |slot: &Arc<Slot>| Arc::ptr_eq(&slot.source, source);
-        let wanted = (*source.addresses.wanted().borrow()).max(1);
-        if self.list().iter().filter(|slot| is_own(slot)).count() == wanted {
-            return;
-        }
-        self.edit(|list| {
-            let Some(first) = list.iter().position(is_own) else { return };
-            let end = first + list.iter().filter(|slot| is_own(slot)).count();
-            list.splice(end..end, (end - first..wanted).map(|_| Slot::new(source)));
-            let unused =
-                (first..end).rev().filter(|at| !matches!(list[*at].link(), Link::Ready(..)));
-            for at in unused.take((end - first).saturating_sub(wanted)).collect::<Vec<_>>() {
-                list.remove(at);
-            }
-        });
-    }
-
-    fn edit(&self, change: impl FnOnce(&mut Vec<Arc<Slot>>)) {
-        let mut slots = self.slots.write().unwrap_or_else(PoisonError::into_inner);
-        let mut list = slots.to_vec();
-        change(&mut list);
-        *slots = list.into();
-        drop(slots);
-        self.changes.send_replace(());
-    }
-
     fn source(&self, name: &str, tls: Option<&Arc<Tls>>) -> Result<Arc<Source>, Error> {
-        let config = &self.config;
-        let dialer = Dialer::new(Address::parse(name)?, tls, config.dial_timeout)?;
-        dialer.check_tls()?;
-        let mut dialer = dialer.with_own(self.dial.as_ref(), name);
-        dialer.fails_fast = self.fails_fast;
-        let pings = Pings {
-            interval: config.keepalive_time.max(KEEPALIVE_TIME_MIN),
-            timeout: config.keepalive_timeout,
-            without_calls: self.pings_without_calls,
-        };
-        Ok(Arc::new(Source::new(name, dialer, pings)))
+        Ok(Arc::new(Source::new(name, self.settings.dialer(name, tls)?, self.settings.pings)))
     }
 
     fn sources(&self) -> Vec<Arc<Source>> {
-        let mut sources: Vec<_> = self.list().iter().map(|slot| slot.source.clone()).collect();
+        let mut sources: Vec<_> =
+            self.slots.read().iter().map(|slot| slot.source.clone()).collect();
         sources.dedup_by(|one, other| Arc::ptr_eq(one, other));
         sources
     }
@@ -221,29 +166,11 @@ impl Balancer {
     }
 
     pub(crate) fn has_connected(&self) -> bool {
-        self.has_connected.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn record_connection(&self) {
-        if !self.has_connected() {
-            self.has_connected.store(true, Ordering::Relaxed);
-        }
-    }
-
-    pub(crate) fn has_healthy_endpoint(&self) -> bool {
-        self.list().iter().any(|slot| slot.healthy_connection().is_some())
+        self.has_connected.get().is_some()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.list().len()
-    }
-
-    fn list(&self) -> Arc<[Arc<Slot>]> {
-        self.slots.read().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(crate) fn changes(&self) -> watch::Receiver<()> {
-        self.changes.subscribe()
+        self.slots.read().len()
     }
 
     /// The position at which a new call starts.
@@ -252,8 +179,8 @@ impl Balancer {
     }
 
     /// The first healthy slot from position `first` on. Redials those that it skips.
-    pub(crate) fn pick_healthy(self: &Arc<Self>, first: usize) -> Option<Route> {
-        let list = self.slots.read().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn pick_healthy(&self, first: usize) -> Option<Route> {
+        let list = self.slots.read();
         let (skipped, position, connection) = rotation(first, list.len())
             .enumerate()
             .find_map(|(skipped, at)| Some((skipped, at, list[at].healthy_connection()?)))?;
@@ -262,33 +189,39 @@ impl Balancer {
             // Otherwise this slot would also get the shares of the skipped ones.
             self.next.fetch_add(skipped, Ordering::Relaxed);
             for at in rotation(first, list.len()).take(skipped) {
-                list[at].dial(self, Redial::Background);
+                link::dial(&self.slots, &list[at]);
             }
         }
         Some(Route { slot, connection, position, has_fallback, is_healthy: true })
     }
 
     /// As [`Self::pick_healthy`]. Without a healthy slot it dials, or falls back to another.
-    pub(crate) fn pick(self: &Arc<Self>, first: usize, is_write: bool) -> Pick {
+    pub(crate) fn pick(&self, first: usize, is_write: bool) -> Pick {
         if let Some(route) = self.pick_healthy(first) {
             return Pick::Route(route);
         }
-        let (list, now) = (self.list(), Instant::now());
+        self.slots.is_awaited.store(true, Ordering::Relaxed);
+        let (list, now) = (self.slots.list(), Instant::now());
         let (mut ready, mut wake_ups, mut is_dialing) = (Vec::new(), Vec::new(), false);
         for position in rotation(first, list.len()) {
-            wake_ups.extend(list[position].dial(self, Redial::Awaited));
+            wake_ups.extend(link::dial(&self.slots, &list[position]));
             match list[position].link() {
                 Link::Dialing { since, is_first: true } if now < since + DIAL_STAGGER => {
                     return Pick::Wait(Some(since + DIAL_STAGGER));
                 }
-                Link::Dialing { is_first, .. } => is_dialing |= is_first,
+                Link::Dialing { since, is_first } => {
+                    let limit = list[position].source.dialer.timeout();
+                    let overdue = since.checked_add(limit).filter(|overdue| now < *overdue);
+                    is_dialing |= is_first && overdue.is_some();
+                    wake_ups.extend(overdue);
+                }
                 Link::Ready(connection, health) if connection.is_open() => {
                     ready.push((health, position, connection));
                 }
                 Link::Idle | Link::Ready(..) => {}
             }
         }
-        match ready.into_iter().min_by_key(|(health, ..)| health.rank()).filter(|_| !is_dialing) {
+        match ready.into_iter().min_by_key(|(health, ..)| *health).filter(|_| !is_dialing) {
             Some((Health::Late(since), ..)) if is_write && now < since + ELECTION_WAIT => {
                 wake_ups.push(since + ELECTION_WAIT);
             }
@@ -303,20 +236,27 @@ impl Balancer {
     }
 
     /// The newest dial failure, unless an endpoint is connected. Failures after `since` are recent.
+    /// A handshake that has outlasted the dial timeout is reported as one, although it continues.
     pub(crate) fn outage(&self, since: Instant) -> Option<Outage> {
-        let list = self.list();
-        let links: Vec<_> = list.iter().map(|slot| slot.link()).collect();
-        if links.iter().any(|link| matches!(link, Link::Ready(..))) {
-            return None;
+        let (list, mut failures, mut is_pending) = (self.slots.list(), Vec::new(), false);
+        for slot in list.iter() {
+            let (dialer, failure) = (&slot.source.dialer, slot.dial_failure());
+            is_pending |= failure.is_none();
+            failures.extend(match slot.link() {
+                Link::Ready(..) => return None,
+                Link::Dialing { since, .. } if since.elapsed() >= dialer.timeout() => {
+                    Some((Instant::now(), dialer.failure(End::timeout())))
+                }
+                // The cause may be gone by now.
+                Link::Dialing { .. } => failure.filter(|(_, it)| !it.kind.is_permanent()),
+                Link::Idle => failure,
+            });
         }
-        let failures: Vec<_> = list.iter().filter_map(|slot| slot.dial_failure()).collect();
         let has_all = failures.len() == list.len();
-        let is_permanent = failures.iter().all(|(at, failure)| {
-            *at >= since && ConnectFailureKind::of(&failure.to_string()).is_permanent()
-        });
+        let is_permanent = has_all && failures.iter().all(|(_, it)| it.kind.is_permanent());
         let (at, failure) = failures.into_iter().max_by_key(|(at, _)| *at)?;
-        let (is_confirmed, is_permanent) = (has_all && at >= since, has_all && is_permanent);
-        Some(Outage { failure, is_confirmed, is_permanent })
+        let is_confirmed = has_all && (at >= since || is_permanent);
+        Some(Outage { failure: failure.into(), is_confirmed, is_pending, is_permanent })
     }
 }
 
@@ -325,10 +265,18 @@ impl Route {
         &self.slot.source.name
     }
 
-    /// Avoids the connection until a probe succeeds, if the failure is the member's fault.
-    pub(crate) fn record(&self, failure: &Failure) {
-        if let (true, Failure::Answered(error)) = (self.is_healthy, failure) {
-            self.slot.suspect(Health::of_error(error));
+    /// Records the result of an attempt. If a failure is the member's fault, calls avoid the
+    /// connection until it has passed a probe.
+    pub(crate) fn record(&self, failure: Option<&Failure>) {
+        let health = match failure {
+            None => Health::Healthy,
+            Some(Failure::Answered(error)) => Health::of_error(error),
+            Some(Failure::Unconnected(_) | Failure::Unsent(_) | Failure::Lost(_)) => return,
+        };
+        if health == Health::Healthy {
+            self.slot.record_served_call();
+        } else if self.is_healthy && self.slot.set_health(health) {
+            self.slot.probe_request.notify_one();
         }
     }
 }

@@ -7,19 +7,16 @@
 //!
 //! After a late or refused probe, new calls avoid the connection. Its open reads and watches fail
 //! over only after another connection has passed a later probe, so a slow network or a lost quorum
-//! moves nothing. Writes stay, because they may still be applied. If no connection is healthy, the
-//! monitor also [dials its endpoint again](super::replacement).
+//! moves nothing. Writes stay, because they may still be applied.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::probe::{Probe, identify};
-use super::slot::{Health, Link, Redial, Slot};
-use super::source::Connected;
-use super::{Balancer, ELECTION_WAIT, replacement};
+use super::probe::{Health, Probe, identify};
+use super::slot::{Link, Slot};
+use super::slots::Slots;
 use crate::backoff::exponential;
 use crate::connection::addresses::Claim;
 use crate::connection::http2::{Connection, Failover};
@@ -31,32 +28,27 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// A probe is late after this time plus twice the duration of the last timely one.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// The interval at which an unhealthy endpoint looks for a healthy one.
-const FAILOVER_TICK: Duration = Duration::from_millis(100);
+pub(super) const FAILOVER_TICK: Duration = Duration::from_millis(100);
 /// A connection that receives this much within [`PATIENCE`] may only be congested. Responses that
 /// have started then stay on it.
 const BUSY_BYTES: u64 = 16 << 10;
 /// So does a connection that pauses for less than this inside a message. On a slow link the probe
 /// waits behind the message, which would otherwise start again on one connection after another.
 const MESSAGE_PAUSE_MAX: Duration = Duration::from_millis(2500);
+/// An address that has left its name keeps an unhealthy connection for two elections.
+const OUTDATED_AFTER: Duration = Duration::from_secs(4);
 
 pub(super) struct Monitor<'a> {
-    slot: &'a Arc<Slot>,
-    connection: &'a Arc<Connection>,
-    claim: &'a Claim,
-    balancer: &'a Weak<Balancer>,
+    pub(super) slot: &'a Arc<Slot>,
+    pub(super) connection: &'a Arc<Connection>,
+    pub(super) claim: &'a Claim,
+    pub(super) slots: &'a Weak<Slots>,
 }
 
-impl<'a> Monitor<'a> {
-    pub(super) fn new(
-        slot: &'a Arc<Slot>,
-        connected: &'a Connected,
-        balancer: &'a Weak<Balancer>,
-    ) -> Self {
-        Monitor { slot, connection: &connected.connection, claim: &connected.claim, balancer }
-    }
-
-    /// Runs until the connection accepts no more calls, or is no longer needed.
-    pub(super) async fn run(&self) {
+impl Monitor<'_> {
+    /// Runs until the connection accepts no more calls, or is no longer needed. While it is
+    /// unhealthy, a future of `find_alternatives` runs too.
+    pub(super) async fn run<F: Future>(&self, find_alternatives: impl Fn() -> F) {
         tokio::select! {
             reason = self.connection.closed() => {
                 tracing::info!(endpoint = self.slot.source.name, reason, "connection closed");
@@ -64,21 +56,16 @@ impl<'a> Monitor<'a> {
                 self.connection.fail_over(|failover, _, _| failover == Failover::Watch);
             }
             () = self.until_removed() => {}
-            () = self.probe_until_outdated() => {}
+            () = self.probe_until_outdated(find_alternatives) => {}
         }
-    }
-
-    /// The client's other slots.
-    fn others(&self) -> Vec<Arc<Slot>> {
-        let list = self.balancer.upgrade().map_or_default(|balancer| balancer.list());
-        list.iter().filter(|other| !Arc::ptr_eq(other, self.slot)).cloned().collect()
     }
 
     /// Waits until the slot has left the list, and its last call has ended.
     async fn until_removed(&self) {
-        let Some(mut changes) = self.balancer.upgrade().map(|it| it.changes()) else { return };
-        let is_listed = |it: Arc<Balancer>| it.list().iter().any(|it| Arc::ptr_eq(it, self.slot));
-        while self.balancer.upgrade().is_some_and(is_listed) {
+        let Some(mut changes) = self.slots.upgrade().map(|it| it.changes.subscribe()) else {
+            return;
+        };
+        while self.slots.upgrade().is_some_and(|slots| slots.contains(self.slot)) {
             let _ = changes.changed().await;
         }
         while self.connection.has_calls() {
@@ -86,7 +73,7 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    async fn probe_until_outdated(&self) {
+    async fn probe_until_outdated<F: Future>(&self, find_alternatives: impl Fn() -> F) {
         let mut probe = Probe::new(self.connection);
         let (mut patience, mut newest_slow) = (PATIENCE, 0);
         // The first stream ID after a recovery or an election, until the next probe has passed.
@@ -103,6 +90,9 @@ impl<'a> Monitor<'a> {
             let mut recovery = Box::pin(self.until_healthy(&mut probe));
             if timeout(patience, &mut recovery).await.is_ok() {
                 patience = (PATIENCE + 2 * started.elapsed()).min(INTERVAL);
+                if started.elapsed() < TICK {
+                    self.slot.source.mark(false);
+                }
                 // etcd drops proposals during an election, and reports that only after 7 s.
                 let next_id = self.connection.next_id();
                 if timeout(patience, self.has_new_term(&mut term)).await == Ok(Some(true)) {
@@ -126,9 +116,8 @@ impl<'a> Monitor<'a> {
             tracing::warn!(endpoint = self.slot.source.name, reason, "endpoint is unhealthy");
             tokio::select! {
                 () = recovery => {}
-                () = self.fail_over_forever(received) => {}
+                _ = async { tokio::join!(self.fail_over_forever(received), find_alternatives()) } => {}
                 () = self.until_outdated() => return self.connection.fail_over(|_, _, _| true),
-                () = async { self.replace().await; std::future::pending().await } => {}
             }
             tracing::info!(endpoint = self.slot.source.name, "endpoint is healthy again");
             recovered_at = recovered_at.is_none().then(|| self.connection.next_id());
@@ -144,7 +133,7 @@ impl<'a> Monitor<'a> {
     async fn has_new_term(&self, known: &mut Option<u64>) -> Option<bool> {
         self.connection.take_activity(u32::MAX).has_proposals.then_some(())?;
         let term = identify(self.connection).await.ok()??.raft_term;
-        let first = self.balancer.upgrade()?.first_term.get().copied();
+        let first = self.slots.upgrade()?.first_term.get().copied();
         Some(known.replace(term).or(first)? != term)
     }
 
@@ -196,14 +185,13 @@ impl<'a> Monitor<'a> {
                 since = Instant::now();
                 continue;
             }
-            let others = self.others();
+            let others = self.slots.upgrade().map_or_default(|slots| slots.without(self.slot));
             if others.iter().any(|other| other.is_confirmed_since(since)) {
                 let is_slow = activity.is_inside_message && last_data.elapsed() < MESSAGE_PAUSE_MAX;
                 self.connection
                     .fail_over(|_, _, has_started| !(has_started && (is_busy || is_slow)));
-            } else if let Some(balancer) = self.balancer.upgrade() {
+            } else {
                 for other in others {
-                    other.dial(&balancer, Redial::Awaited);
                     other.probe_request.notify_one();
                 }
             }
@@ -222,35 +210,15 @@ impl<'a> Monitor<'a> {
     /// Waits until the address has left the endpoint's name. A member that has survived the loss of
     /// its quorum would otherwise keep the client from the restored cluster.
     async fn until_outdated(&self) {
-        sleep(2 * ELECTION_WAIT).await;
+        sleep(OUTDATED_AFTER).await;
         while !self.claim.is_outdated() {
             sleep(PATIENCE).await;
         }
     }
 
-    /// Replaces the connection once another dial has reached a healthy member.
-    async fn replace(&self) -> Option<()> {
-        // Several addresses are usually several members, which are all unhealthy during an
-        // election.
-        if !self.others().is_empty() {
-            sleep(ELECTION_WAIT).await;
-        }
-        let is_needed = || {
-            let is_awaited = self.slot.is_awaited.swap(false, Ordering::Relaxed)
-                || self.connection.take_activity(u32::MAX).can_fail_over;
-            is_awaited && self.balancer.upgrade().is_some_and(|it| !it.has_healthy_endpoint())
-        };
-        let source = &self.slot.source;
-        let is_sole = !self.others().iter().any(|other| matches!(other.link(), Link::Ready(..)));
-        let connected = replacement::find(source, self.connection, is_sole, is_needed).await;
-        tracing::info!(endpoint = source.name, "another connection has reached a healthy member");
-        self.slot.replace(&self.balancer.upgrade()?, connected);
-        Some(())
-    }
-
     fn set_health(&self, health: Health) {
-        if let (true, Some(balancer)) = (self.slot.set_health(health), self.balancer.upgrade()) {
-            balancer.changes.send_replace(());
+        if let (true, Some(slots)) = (self.slot.set_health(health), self.slots.upgrade()) {
+            slots.changes.send_replace(());
         }
     }
 }

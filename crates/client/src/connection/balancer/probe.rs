@@ -3,20 +3,43 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use retcd_api::error::Code;
+use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::watch_request::RequestUnion;
 use retcd_api::etcdserverpb::{
     MemberListRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use retcd_api::health::HealthCheckRequest;
+use tokio::time::Instant;
 
-use super::slot::Health;
 use crate::connection::WATCH;
 use crate::connection::http2::{Connection, Failover, Metadata, Payload, Reading, Request};
 use crate::connection::responses::Responses;
-use crate::error::Failure;
+use crate::error::{Failure, is_unavailable};
 
 const SIZE_MAX: usize = 1 << 20;
+
+/// Without a healthy connection, calls prefer the earliest of these.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Health {
+    Healthy,
+    /// The member answers, but has no leader or is stopping.
+    Unavailable,
+    /// A probe has been unanswered since this time.
+    Late(Instant),
+    /// The member refuses most calls.
+    Learner,
+}
+
+impl Health {
+    /// What an error says about the member that returned it.
+    pub(super) fn of_error(error: &RpcError) -> Self {
+        match error {
+            RpcError::NotSupportedForLearner => Health::Learner,
+            error if is_unavailable(error) => Health::Unavailable,
+            _ => Health::Healthy,
+        }
+    }
+}
 
 /// A linearizable call that needs no permission.
 pub(super) struct Probe<'a> {

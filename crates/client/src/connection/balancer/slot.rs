@@ -1,24 +1,23 @@
-//! A slot for one connection to an endpoint: its state, and the task that dials and monitors it.
+//! A slot for one connection to an endpoint: its state, and when it may be dialed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use retcd_api::error::RpcError;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::Balancer;
-use super::monitor::Monitor;
-use super::source::{Connected, Source};
-use crate::backoff::exponential;
+use super::probe::Health;
+use super::source::Source;
+use crate::backoff::Backoff;
+use crate::connect_failure::{ConnectFailure, ConnectFailureKind};
 use crate::connection::http2::Connection;
-use crate::error::{Failure, is_unavailable};
+use crate::locking::lock;
 
-/// The longest pause between dials while other endpoints serve the calls.
-const REDIAL_MAX: Duration = Duration::from_secs(5);
-/// The same while calls wait for a connection.
-const AWAITED_REDIAL_MAX: Duration = Duration::from_millis(400);
+/// The pauses after dials that cost a member nothing, such as refused ones.
+const CHEAP: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
+/// The pauses after handshakes that have led to no served call.
+const COSTLY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 
 #[derive(Debug)]
 pub(super) struct Slot {
@@ -26,18 +25,17 @@ pub(super) struct Slot {
     state: Mutex<State>,
     /// Makes the monitor probe now.
     pub(super) probe_request: Notify,
-    /// Set when a call has found no healthy connection.
-    pub(super) is_awaited: AtomicBool,
+    /// Whether the connection has served a call or passed a probe.
+    has_served: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
     link: Link,
-    /// Consecutive dials that failed, or whose connection closed before any response.
-    failures: u32,
-    /// When the last dial or connection ended, and the backoff from then.
-    ended: Option<(Instant, Duration)>,
-    dial_failure: Option<(Instant, Failure)>,
+    backoff: Backoff,
+    /// The end of the backoff; `None` until the first dial or connection has ended.
+    due: Option<Instant>,
+    dial_failure: Option<(Instant, ConnectFailure)>,
     /// When the last successful probe was sent.
     confirmed: Option<Instant>,
 }
@@ -54,74 +52,18 @@ pub(super) enum Link {
     Ready(Arc<Connection>, Health),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Health {
-    Healthy,
-    /// The member answers, but has no leader or is stopping.
-    Unavailable,
-    /// A probe has been unanswered since this time.
-    Late(Instant),
-    /// The member refuses most calls.
-    Learner,
-}
-
-/// Which backoff applies to a dial.
-#[derive(Clone, Copy)]
-pub(super) enum Redial {
-    Background,
-    Awaited,
-}
-
-impl Health {
-    /// What an error says about the member that returned it.
-    pub(super) fn of_error(error: &RpcError) -> Self {
-        match error {
-            RpcError::NotSupportedForLearner => Health::Learner,
-            error if is_unavailable(error) => Health::Unavailable,
-            _ => Health::Healthy,
-        }
-    }
-
-    /// Calls prefer the lowest rank.
-    pub(super) fn rank(self) -> u8 {
-        match self {
-            Health::Healthy => 0,
-            Health::Unavailable => 1,
-            Health::Late(_) => 2,
-            Health::Learner => 3,
-        }
-    }
-}
-
 impl Slot {
     pub(super) fn new(source: &Arc<Source>) -> Arc<Self> {
-        let (state, probe_request, is_awaited) = Default::default();
-        Arc::new(Slot { source: source.clone(), state, probe_request, is_awaited })
-    }
-
-    /// Gives this slot's place in the list to a connection that has just passed a probe.
-    pub(super) fn replace(self: &Arc<Self>, balancer: &Arc<Balancer>, connected: Connected) {
-        let new = Slot::new(&self.source);
-        new.lock().link = Link::Ready(connected.connection.clone(), Health::Healthy);
-        new.confirm(Instant::now());
-        balancer.edit(|list| {
-            let own = list.iter_mut().filter(|slot| Arc::ptr_eq(slot, self));
-            own.for_each(|slot| *slot = new.clone());
-        });
-        let owner = LinkOwner::new(&new, balancer);
-        spawn_until_dropped(balancer, async move { owner.monitor(connected).await });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let (state, probe_request, has_served) = Default::default();
+        Arc::new(Slot { source: source.clone(), state, probe_request, has_served })
     }
 
     pub(super) fn link(&self) -> Link {
-        self.lock().link.clone()
+        lock(&self.state).link.clone()
     }
 
     pub(super) fn healthy_connection(&self) -> Option<Arc<Connection>> {
-        match &self.lock().link {
+        match &lock(&self.state).link {
             Link::Ready(connection, Health::Healthy) if connection.is_open() => {
                 Some(connection.clone())
             }
@@ -129,157 +71,69 @@ impl Slot {
         }
     }
 
-    pub(super) fn dial_failure(&self) -> Option<(Instant, Failure)> {
-        self.lock().dial_failure.clone()
+    pub(super) fn dial_failure(&self) -> Option<(Instant, ConnectFailure)> {
+        lock(&self.state).dial_failure.clone()
     }
 
     /// Whether the connection is healthy, and has passed a probe that was sent after `time`.
     pub(super) fn is_confirmed_since(&self, time: Instant) -> bool {
-        self.healthy_connection().is_some() && self.lock().confirmed >= Some(time)
+        self.healthy_connection().is_some() && lock(&self.state).confirmed >= Some(time)
     }
 
     pub(super) fn confirm(&self, probe_sent: Instant) {
-        self.lock().confirmed = Some(probe_sent);
+        lock(&self.state).confirmed = Some(probe_sent);
+        self.record_served_call();
     }
 
-    /// Records what a failed call has shown. Only a probe makes the connection healthy again.
-    pub(super) fn suspect(&self, health: Health) {
-        if health != Health::Healthy && self.set_health(health) {
-            self.probe_request.notify_one();
+    pub(super) fn record_served_call(&self) {
+        if !self.has_served.load(Ordering::Relaxed) {
+            self.has_served.store(true, Ordering::Relaxed);
         }
     }
 
     /// Returns true if the health changed.
     pub(super) fn set_health(&self, health: Health) -> bool {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let Link::Ready(_, known) = &mut state.link else { return false };
         std::mem::replace(known, health) != health
     }
 
-    /// Starts to dial an idle slot, or returns the end of its backoff.
-    pub(super) fn dial(
-        self: &Arc<Self>,
-        balancer: &Arc<Balancer>,
-        redial: Redial,
-    ) -> Option<Instant> {
-        if let Redial::Awaited = redial {
-            self.is_awaited.store(true, Ordering::Relaxed);
+    /// Makes an idle slot a dialing one, and returns whether that is its first dial. The error has
+    /// the end of the backoff, if that is the obstacle.
+    pub(super) fn begin_dial(&self) -> Result<bool, Option<Instant>> {
+        let (mut state, now) = (lock(&self.state), Instant::now());
+        let Link::Idle = state.link else { return Err(None) };
+        if state.due > Some(now) {
+            return Err(state.due);
         }
-        let mut state = self.lock();
-        let Link::Idle = state.link else { return None };
-        let due = state.ended.map(|(ended, backoff)| match redial {
-            Redial::Background => ended + backoff,
-            Redial::Awaited => ended + backoff.min(AWAITED_REDIAL_MAX),
-        });
-        let (now, is_first) = (Instant::now(), state.ended.is_none());
-        if due > Some(now) {
-            return due;
-        }
-        state.link = Link::Dialing { since: now, is_first };
-        drop(state);
-        let owner = LinkOwner::new(self, balancer);
-        spawn_until_dropped(balancer, async move { owner.run(is_first).await });
-        None
-    }
-}
-
-/// Runs `work` until the balancer is dropped.
-fn spawn_until_dropped(balancer: &Balancer, work: impl Future<Output = ()> + Send + 'static) {
-    let mut changes = balancer.changes();
-    tokio::spawn(async move {
-        tokio::select! {
-            () = work => {}
-            () = async { while changes.changed().await.is_ok() {} } => {}
-        }
-    });
-}
-
-/// The task of one dial and its connection. The slot becomes idle when this is dropped, also by a
-/// runtime that shuts down.
-struct LinkOwner {
-    slot: Arc<Slot>,
-    balancer: Weak<Balancer>,
-}
-
-impl LinkOwner {
-    fn new(slot: &Arc<Slot>, balancer: &Arc<Balancer>) -> Self {
-        LinkOwner { slot: slot.clone(), balancer: Arc::downgrade(balancer) }
+        state.link = Link::Dialing { since: now, is_first: state.due.is_none() };
+        Ok(state.due.is_none())
     }
 
-    async fn run(&self, is_first: bool) {
-        let (slot, endpoint) = (&self.slot, &self.slot.source.name);
-        let is_alone = || self.balancer.upgrade().is_some_and(|balancer| balancer.len() == 1);
-        let outcome = tokio::select! {
-            biased;
-            () = self.follow_lookups() => return,
-            outcome = slot.source.connect_racing(is_alone) => outcome,
+    /// Returns true if the previous dial has failed too.
+    pub(super) fn record_dial_failure(&self, failure: ConnectFailure) -> bool {
+        lock(&self.state).dial_failure.replace((Instant::now(), failure)).is_some()
+    }
+
+    pub(super) fn set_connection(&self, connection: Arc<Connection>, health: Health) {
+        let mut state = lock(&self.state);
+        assert!(!matches!(state.link, Link::Ready(..)), "a slot has one connection at a time");
+        self.has_served.store(false, Ordering::Relaxed);
+        (state.link, state.dial_failure) = (Link::Ready(connection, health), None);
+    }
+
+    /// Ends the dial or the connection, and starts the backoff. Only a served call resets that.
+    pub(super) fn set_idle(&self) {
+        let mut state = lock(&self.state);
+        let kind = state.dial_failure.as_ref().map(|(_, failure)| failure.kind);
+        let [min, max] = match (std::mem::take(&mut state.link), kind) {
+            (Link::Ready(..), _) if self.has_served.load(Ordering::Relaxed) => [Duration::ZERO; 2],
+            (Link::Ready(..), _) => COSTLY,
+            (_, Some(kind)) if kind.is_permanent() => COSTLY,
+            // A load balancer with TLS does this for a member that is down, and may have others.
+            (_, Some(ConnectFailureKind::ClosedAfterHandshake)) => [CHEAP[0], COSTLY[1]],
+            (Link::Idle | Link::Dialing { .. }, _) => CHEAP,
         };
-        self.resize();
-        let connected = match outcome {
-            Ok(connected) => connected,
-            Err(error) => {
-                let earlier = slot.lock().dial_failure.replace((Instant::now(), error.clone()));
-                if earlier.is_none() {
-                    tracing::warn!(endpoint, %error, "failed to connect");
-                } else {
-                    tracing::debug!(endpoint, %error, "failed to connect");
-                }
-                return;
-            }
-        };
-        tracing::debug!(endpoint, "connected");
-        // A restarted member may still be catching up.
-        let is_trusted = is_first || is_alone();
-        let health = if is_trusted { Health::Healthy } else { Health::Late(Instant::now()) };
-        {
-            let (mut state, connection) = (slot.lock(), connected.connection.clone());
-            (state.link, state.dial_failure) = (Link::Ready(connection, health), None);
-        }
-        self.notify();
-        self.monitor(connected).await;
-    }
-
-    async fn monitor(&self, connected: Connected) {
-        let monitor = Monitor::new(&self.slot, &connected, &self.balancer);
-        tokio::select! {
-            () = monitor.run() => {}
-            () = self.follow_lookups() => {}
-            () = self.slot.source.addresses.refresh_forever() => {}
-        }
-    }
-
-    /// Gives the endpoint a slot for each address. Returns if this slot is removed while it dials.
-    async fn follow_lookups(&self) {
-        let mut wanted = self.slot.source.addresses.wanted();
-        while wanted.changed().await.is_ok() {
-            if !self.resize() && matches!(self.slot.link(), Link::Dialing { .. }) {
-                return;
-            }
-        }
-    }
-
-    /// Returns whether this slot is still listed.
-    fn resize(&self) -> bool {
-        let Some(balancer) = self.balancer.upgrade() else { return false };
-        balancer.resize(&self.slot.source);
-        balancer.list().iter().any(|slot| Arc::ptr_eq(slot, &self.slot))
-    }
-
-    fn notify(&self) {
-        if let Some(balancer) = self.balancer.upgrade() {
-            balancer.changes.send_replace(());
-        }
-    }
-}
-
-impl Drop for LinkOwner {
-    fn drop(&mut self) {
-        let mut state = self.slot.lock();
-        let link = std::mem::take(&mut state.link);
-        let has_served = matches!(&link, Link::Ready(connection, _) if connection.has_responded());
-        state.failures = if has_served { 0 } else { state.failures.saturating_add(1) };
-        state.ended = Some((Instant::now(), exponential(state.failures, REDIAL_MAX)));
-        drop(state);
-        self.notify();
+        state.due = Some(Instant::now() + state.backoff.next(min, max));
     }
 }

@@ -27,6 +27,10 @@ enum Behavior {
     Silent,
     /// Closes each connection.
     Close,
+    /// Sends SETTINGS after this time.
+    Greet(Duration),
+    /// Closes each connection at its first request.
+    Drop,
 }
 
 /// The frame that ends a stream.
@@ -100,9 +104,14 @@ impl Members {
         match behavior {
             Behavior::Silent => std::future::pending().await,
             Behavior::Close => return None,
+            Behavior::Greet(delay) => sleep(delay).await,
             _ => {}
         }
         let mut connection = h2::server::handshake(stream).await.ok()?;
+        if behavior == Behavior::Drop {
+            let (_request, _respond) = connection.accept().await?.ok()?;
+            return None;
+        }
         loop {
             let (request, mut respond) = connection.accept().await?.ok()?;
             self.at(n).calls.push((request.uri().path().to_owned(), request.headers().clone()));
@@ -191,7 +200,8 @@ async fn endpoints_that_are_not_ready_delay_no_call_and_are_redialed_with_backof
     (members.at(0).behavior, members.at(1).behavior) = (Behavior::Silent, Behavior::Close);
     assert!(reads(&client, 1).await < 2 * DIAL_STAGGER);
     assert_eq!(reads(&client, 300).await, Duration::ZERO);
-    assert!((5..15).contains(&members.at(1).dials));
+    assert!((5..45).contains(&members.at(1).dials));
+    assert!(members.at(0).dials <= 2);
     members.at(1).behavior = Behavior::Serve;
     reads(&client, 60).await;
     puts(&client, 10).await;
@@ -341,7 +351,7 @@ async fn behind_one_address_reads_leave_a_member_that_hangs_or_has_no_leader() {
         let (members, client) = Members::behind_one_address(&[0, 0, 0, 0, 1, 2]);
         reads(&client, 3).await;
         (members.at(0).behavior, members.at(1).behavior) = (fault, Behavior::Silent);
-        assert!(reads(&client.needing_leader(), 20).await < 5 * SECOND / 2);
+        assert!(reads(&client.needing_leader(), 20).await < 4 * SECOND);
         assert_eq!(puts(&client, 5).await, 0);
         assert_eq!(members.counts("Put"), [0, 0, 5]);
         assert_eq!((members.at(2).dials, client.endpoints().len()), (1, 1));
@@ -365,10 +375,22 @@ async fn a_response_that_arrives_slowly_does_not_start_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_first_dial_that_reaches_a_frozen_member_is_raced() {
-    let (members, client) = Members::behind_one_address(&[0, 0, 1]);
-    members.at(0).behavior = Behavior::Silent;
-    assert!(reads(&client, 1).await < 3 * SECOND / 2);
+async fn a_slow_handshake_is_reported_but_neither_abandoned_nor_raced() {
+    let (members, client) = Members::start(1);
+    members.at(0).behavior = Behavior::Greet(15 * SECOND);
+    let error = client.put(Put::new("k", "v")).await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Unsent);
+    assert_eq!(error.connect_failure().unwrap().reason, "i/o timeout");
+    reads(&client.without_timeout(), 1).await;
+    assert_eq!(members.at(0).dials, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_served_call_resets_the_backoff() {
+    let (members, client) = Members::start(1);
+    members.at(0).behavior = Behavior::Drop;
+    client.with_timeout(60 * SECOND).range(Get::key("k")).await.unwrap_err();
+    assert!((8..=10).contains(&members.at(0).dials), "{}", members.at(0).dials);
 }
 
 #[tokio::test(start_paused = true)]
@@ -379,9 +401,9 @@ async fn a_member_without_a_quorum_is_redialed_rarely_and_only_for_calls() {
     while started.elapsed() < 60 * SECOND {
         client.range(Get::key("k")).await.unwrap_err();
     }
-    sleep(5 * SECOND).await;
+    sleep(35 * SECOND).await;
     let dials = members.at(0).dials;
-    assert!((10..30).contains(&dials), "{dials}");
+    assert!((8..=10).contains(&dials), "{dials}");
     assert_eq!(members.at(0).connections, 1, "connections to the same member are closed");
     sleep(60 * SECOND).await;
     assert_eq!(members.at(0).dials, dials);
@@ -398,8 +420,87 @@ async fn members_that_are_all_unhealthy_get_no_burst_of_dials() {
             client.range(Get::key("k")).await.unwrap_err();
         }
         let dials = [0, 1, 2].map(|n| members.at(n).dials);
-        assert!(dials.iter().all(|dials| *dials <= 4), "{dials:?}");
+        assert!(dials.iter().sum::<usize>() <= 3 + 1, "{dials:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_that_was_slow_to_connect_may_be_slow_to_respond() {
+    let (members, client) = Members::behind_one_address(&[0, 1]);
+    reads(&client, 1).await;
+    members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    members.at(1).behavior = Behavior::Greet(SECOND / 7);
+    let slow_down = async {
+        while members.at(1).dials == 0 {
+            sleep(SECOND / 100).await;
+        }
+        members.at(1).behavior = Behavior::Delay(SECOND / 2);
+    };
+    tokio::join!(reads(&client, 1), slow_down);
+    assert_eq!(members.at(1).dials, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_member_gets_no_further_dials() {
+    for is_handshake_slow in [true, false] {
+        let (members, client) = Members::start(1);
+        members.at(0).behavior = Behavior::Greet(2 * SECOND * u32::from(is_handshake_slow));
+        reads(&client, 1).await;
+        members.at(0).behavior = Behavior::Delay(4 * SECOND);
+        reads(&client, 2).await;
+        let dials = members.at(0).dials;
+        reads(&client, 20).await;
+        assert_eq!(members.at(0).dials, dials);
+        assert_eq!(dials == 1, is_handshake_slow);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_only_slow_to_start_is_left_when_it_hangs() {
+    let (members, client) = Members::behind_one_address(&[0, 1]);
+    members.at(0).behavior = Behavior::Greet(2 * SECOND);
+    reads(&client, 1).await;
+    // A slow call leads to a probe, which is quick.
+    members.at(0).behavior = Behavior::Delay(2 * SECOND);
+    let recover = async {
+        sleep(SECOND / 10).await;
+        members.at(0).behavior = Behavior::Serve;
+    };
+    tokio::join!(reads(&client, 1), recover);
+    members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    assert!(reads(&client, 1).await < 3 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_outage_does_not_delay_the_next_search() {
+    let target = Arc::new(AtomicUsize::new(0));
+    let chosen = target.clone();
+    let (members, client) = Members::with_endpoints(2, 1, move |_| chosen.load(Ordering::Relaxed));
+    members.at(0).behavior = Behavior::Refuse(RpcError::NoLeader);
+    while members.at(0).dials < 9 {
+        client.range(Get::key("k")).await.unwrap_err();
+    }
+    members.at(0).behavior = Behavior::Serve;
+    reads(&client, 40).await;
+    members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    target.store(1, Ordering::Relaxed);
+    assert!(reads(&client, 1).await < 2 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspicious_client_has_one_other_connection_at_a_time() {
+    let (members, client) = Members::start(1);
+    reads(&client, 1).await;
+    members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    let count = async {
+        for _ in 0..200 {
+            sleep(SECOND / 10).await;
+            assert!(members.at(0).connections <= 2);
+        }
+    };
+    let client = client.with_timeout(20 * SECOND);
+    tokio::join!(client.range(Get::key("k")), count).0.unwrap_err();
+    assert!(members.at(0).dials > 1);
 }
 
 #[tokio::test(start_paused = true)]

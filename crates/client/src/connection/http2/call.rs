@@ -5,99 +5,15 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use prost::Message;
 
 use super::driver::{Driver, Pings};
-use super::fields::Metadata;
-use super::incoming::HEAD_BYTES;
+use super::request::{Failover, Payload, Request};
 use super::state::{Activity, Opened, State};
+use crate::connection::end::End;
 use crate::connection::io::Io;
 use crate::error::Failure;
-
-/// One or more messages in gRPC's frames.
-pub(crate) trait Payload: Sync {
-    /// In bytes, with frames.
-    fn size(&self) -> usize;
-    fn write(&self, output: &mut Vec<u8>);
-}
-
-/// The head of a frame. Larger messages were refused before.
-fn write_head(output: &mut Vec<u8>, len: usize) {
-    output.put_u8(0);
-    output.put_u32(len as u32);
-}
-
-impl<M: Message> Payload for M {
-    fn size(&self) -> usize {
-        HEAD_BYTES + self.encoded_len()
-    }
-
-    fn write(&self, output: &mut Vec<u8>) {
-        write_head(output, self.encoded_len());
-        self.encode(output).expect("a vector has room for everything");
-    }
-}
-
-/// A message that is encoded already.
-pub(crate) struct Encoded<'a>(pub(crate) &'a [u8]);
-
-impl Payload for Encoded<'_> {
-    fn size(&self) -> usize {
-        HEAD_BYTES + self.0.len()
-    }
-
-    fn write(&self, output: &mut Vec<u8>) {
-        write_head(output, self.0.len());
-        output.put_slice(self.0);
-    }
-}
-
-/// Any number of messages, with which a request begins that is a stream.
-pub(crate) struct First<'a, M>(pub(crate) &'a [M]);
-
-impl<M: Message> Payload for First<'_, M> {
-    fn size(&self) -> usize {
-        self.0.iter().map(Payload::size).sum()
-    }
-
-    fn write(&self, output: &mut Vec<u8>) {
-        self.0.iter().for_each(|message| message.write(output));
-    }
-}
-
-/// How a response is read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reading {
-    /// It is one message.
-    Whole { size_max: usize },
-    /// Message by message.
-    Messages { size_max: usize },
-    /// As it comes: messages with their frames, cut anywhere.
-    Pieces,
-}
-
-/// Whether a call may be ended at an unhealthy member, because its caller retries it at another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Failover {
-    Never,
-    UntilAnswered,
-    /// The same for a call that goes through Raft.
-    Proposal,
-    /// At any time. Silence is normal on such a stream, so its member is probed periodically.
-    Watch,
-}
-
-pub(crate) struct Request<'a> {
-    /// `/package.Service/Method`
-    pub(crate) path: &'static str,
-    pub(crate) metadata: &'a Metadata,
-    pub(crate) message: &'a dyn Payload,
-    /// No messages follow.
-    pub(crate) is_complete: bool,
-    pub(crate) reading: Reading,
-    pub(crate) failover: Failover,
-}
 
 /// An open connection. It closes once this is dropped and the last call has ended.
 #[derive(Debug)]
@@ -121,7 +37,7 @@ impl Connection {
     ///
     /// # Errors
     /// Why the connection has ended before.
-    pub(crate) async fn settled(&self) -> Result<(), String> {
+    pub(crate) async fn settled(&self) -> Result<(), End> {
         poll_fn(|context| self.lock().poll_settled(context.waker())).await
     }
 
@@ -183,10 +99,6 @@ impl Connection {
 
     pub(crate) fn has_calls(&self) -> bool {
         self.lock().has_calls()
-    }
-
-    pub(crate) fn has_responded(&self) -> bool {
-        self.lock().monitored.has_responded
     }
 
     pub(crate) fn received_bytes(&self) -> u64 {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use super::state::{End, State};
+use super::state::State;
+use crate::connection::end::End;
 use crate::connection::io::Io;
-use crate::error::innermost;
 
 /// Room for several frames.
 const INPUT_BYTES: usize = 64 << 10;
@@ -76,7 +76,7 @@ impl Driver {
             self.check_timer(context)?;
             let read = self.read(context)?;
             let written = self.write(context);
-            let written = written.map_err(|error| End::new(innermost(&error)))?;
+            let written = written.map_err(|error| End::of(&error))?;
             if lock(&self.state).is_over() && self.sent == self.output.len() {
                 return Err(End::new("closed"));
             }
@@ -90,7 +90,7 @@ impl Driver {
         let mut buffer = ReadBuf::new(&mut self.input[self.received..]);
         match Pin::new(&mut self.io).poll_read(context, &mut buffer) {
             Poll::Pending => return Ok(Poll::Pending),
-            Poll::Ready(Err(error)) => return Err(End::new(innermost(&error))),
+            Poll::Ready(Err(error)) => return Err(End::of(&error)),
             Poll::Ready(Ok(())) => {}
         }
         let new = buffer.filled().len();

@@ -74,10 +74,6 @@ impl Encoder {
         }
     }
 
-    pub(super) fn authority(&self) -> &str {
-        &self.authority
-    }
-
     /// Follows the server's setting. We never use more than the default.
     pub(super) fn set_table_size(&mut self, bytes: u32) {
         let bytes_max = TABLE_BYTES_MAX.min(bytes as usize);

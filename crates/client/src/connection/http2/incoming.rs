@@ -7,8 +7,18 @@ use std::collections::VecDeque;
 use bytes::{Buf, Bytes};
 use retcd_api::error::{Code, RpcError};
 
-use super::Reading;
 use crate::error::{Failure, internal};
+
+/// How a response is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reading {
+    /// It is one message.
+    Whole { size_max: usize },
+    /// Message by message.
+    Messages { size_max: usize },
+    /// As it comes: messages with their frames, cut anywhere.
+    Pieces,
+}
 
 /// Flag and length.
 pub(crate) const HEAD_BYTES: usize = 5;

@@ -27,14 +27,16 @@ mod call;
 mod driver;
 mod fields;
 mod incoming;
+mod request;
 mod state;
 mod stream;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use call::{Call, Connection, Encoded, Failover, First, Payload, Reading, Request};
+pub(crate) use call::{Call, Connection};
 pub(crate) use driver::Pings;
 #[cfg(feature = "naming")]
 pub(crate) use fields::timeout_value;
 pub(crate) use fields::{CustomMetadata, Metadata};
-pub(crate) use incoming::HEAD_BYTES as FRAME_BYTES;
+pub(crate) use incoming::{HEAD_BYTES as FRAME_BYTES, Reading};
+pub(crate) use request::{Encoded, Failover, First, Payload, Request};

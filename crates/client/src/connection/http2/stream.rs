@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use retcd_api::http2::frame;
 
-use super::call::Failover;
 use super::incoming::Incoming;
+use super::request::Failover;
 use crate::error::Failure;
 
 /// Room for the messages of a response that wait to be read.

@@ -137,8 +137,8 @@ async fn a_server_that_speaks_something_else_is_named_with_what_it_speaks() {
             server.shutdown().await.unwrap();
         };
         let (answered, ()) = tokio::join!(call(&connection, b""), serving);
-        let Err(Failure::Unconnected(text)) = answered else { panic!("{answered:?}") };
-        assert_eq!(text, format!("dial tcp server:1: {expected}"));
+        let Err(Failure::Unsent(text)) = answered else { panic!("{answered:?}") };
+        assert_eq!(text, expected);
     }
 }
 

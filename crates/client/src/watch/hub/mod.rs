@@ -26,7 +26,8 @@ use retcd_api::etcdserverpb::WatchResponse;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-pub(crate) use self::slot::{Slot, Taken};
+use self::slot::Commands;
+pub(crate) use self::slot::{Command, Slot, Taken};
 use crate::error::parse_status;
 use crate::watch::watcher::{Report, Start};
 use crate::{Client, Error, Watcher};
@@ -39,18 +40,6 @@ const PROGRESS_SPACING: Duration = Duration::from_micros(100);
 pub(crate) struct Hubs {
     with_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
     without_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
-}
-
-type Commands = mpsc::UnboundedSender<Command>;
-
-#[derive(Debug)]
-pub(crate) enum Command {
-    Create(Start, Arc<Slot>),
-    /// The reader has caught up.
-    Resume(Arc<Slot>),
-    /// The subscription was dropped.
-    Cancel(Arc<Slot>),
-    Progress,
 }
 
 impl Hubs {
@@ -146,7 +135,7 @@ impl Hub {
     fn create(&mut self, request: Start, slot: Arc<Slot>) {
         let id = self.watcher.begin(request);
         slot.lock().id = id;
-        self.slots.insert(id, slot);
+        assert!(self.slots.insert(id, slot).is_none(), "a watch has one slot");
     }
 
     /// Moves a watch to another task, which also gets all later watches.

@@ -7,9 +7,8 @@ use std::task::{Context, Poll, Waker};
 
 use retcd_api::etcdserverpb::WatchResponse;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc::error::SendError;
+use tokio::sync::mpsc::{self, error::SendError};
 
-use super::{Command, Commands};
 use crate::watch::watcher::Start;
 use crate::{Client, Error, is_progress_notify};
 
@@ -17,6 +16,18 @@ use crate::{Client, Error, is_progress_notify};
 const ANSWERS_MAX: usize = 64;
 /// Events that wait for the reader of one watch. One answer may exceed it: revisions are not cut.
 const EVENTS_MAX: usize = 8192;
+
+pub(super) type Commands = mpsc::UnboundedSender<Command>;
+
+#[derive(Debug)]
+pub(crate) enum Command {
+    Create(Start, Arc<Slot>),
+    /// The reader has caught up.
+    Resume(Arc<Slot>),
+    /// The subscription was dropped.
+    Cancel(Arc<Slot>),
+    Progress,
+}
 
 /// What a watch and its reader share.
 #[derive(Debug, Default)]
@@ -171,7 +182,7 @@ impl Slot {
 }
 
 fn runtime_has_ended() -> Error {
-    Error::ConnectionLost("the runtime of the watch has ended".to_owned())
+    Error::ConnectionLost("the runtime of the watch has ended".into())
 }
 
 impl State {

@@ -103,7 +103,7 @@ mod tests {
             Some(async { Ok(near) })
         });
         let mut watcher = client.build().unwrap().watcher();
-        watcher.create(Watch::key("k")).await;
+        watcher.add(Watch::key("k"));
         let (mut events, mut last) = (0, Instant::now());
         loop {
             match watcher.next().await {

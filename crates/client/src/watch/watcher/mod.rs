@@ -83,6 +83,8 @@ pub struct Watcher {
     verifying: Option<(usize, Task<Result<ResponseHeader, Error>>)>,
     /// Reports that come before the next response of the stream.
     reports: VecDeque<Report>,
+    /// Answers that have arrived while [`Self::create`] waited.
+    unread: VecDeque<Result<WatchResponse, Error>>,
     /// Tokens that were refused in a row.
     refused_tokens: usize,
     /// Whether the reader handles [`Report::NeedsNewStream`].
@@ -177,6 +179,7 @@ impl Client {
             doubts: Vec::new(),
             verifying: None,
             reports: VecDeque::new(),
+            unread: VecDeque::new(),
             refused_tokens: 0,
             is_shared: false,
         }
@@ -185,8 +188,25 @@ impl Client {
 
 impl Watcher {
     /// Adds a watch and returns its id, which its answers carry. The id in the request is ignored.
-    #[allow(clippy::unused_async, reason = "callers should not depend on that it need not wait")]
+    ///
+    /// Waits as [`Client::watch`] does, and keeps the answers that arrive meanwhile for
+    /// [`Self::next`]. If this is dropped while it waits, the watch stays among the [ids](Self::ids).
     pub async fn create(&mut self, request: impl Into<WatchCreateRequest>) -> i64 {
+        let request = request.into();
+        let (starts_now, id) = (request.start_revision == 0, self.add(request));
+        while starts_now && self.watches.get(&id).is_some_and(|watch| !watch.is_confirmed) {
+            match self.next_report().await {
+                Ok(Report::Answer(reply)) => self.unread.push_back(Ok(reply)),
+                Ok(Report::Created(_) | Report::State | Report::NeedsNewStream(_)) => {}
+                Err(error) => self.unread.push_back(Err(error)),
+            }
+        }
+        id
+    }
+
+    /// As [`Self::create`], but never waits. For etcdctl; not a stable API.
+    #[doc(hidden)]
+    pub fn add(&mut self, request: impl Into<WatchCreateRequest>) -> i64 {
         self.begin(Start { request: request.into(), seen: Seen::default() })
     }
 
@@ -194,9 +214,10 @@ impl Watcher {
     #[allow(clippy::unused_async, reason = "callers should not depend on that it need not wait")]
     pub async fn cancel(&mut self, id: i64) {
         self.end(id);
+        self.unread.retain(|answer| !matches!(answer, Ok(reply) if reply.watch_id == id));
     }
 
-    /// As [`Self::create`].
+    /// As [`Self::add`].
     pub(crate) fn begin(&mut self, Start { mut request, seen }: Start) -> i64 {
         namespace::add_to_range(&self.client.namespace, &mut request.key, &mut request.range_end);
         self.last_id += 1;
@@ -206,7 +227,8 @@ impl Watcher {
             self.close_stream();
         }
         let has_old_token = self.stream.is_some();
-        self.watches.insert(self.last_id, Watch { has_old_token, ..Watch::new(request, seen) });
+        let watch = Watch { has_old_token, ..Watch::new(request, seen) };
+        assert!(self.watches.insert(self.last_id, watch).is_none(), "an id is used once");
         if self.ids.add(self.last_id) {
             self.send_creation(self.last_id);
         }
@@ -266,6 +288,9 @@ impl Watcher {
     }
 
     fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<Result<WatchResponse, Error>> {
+        if let Some(answer) = self.unread.pop_front() {
+            return Poll::Ready(answer);
+        }
         loop {
             if let Report::Answer(reply) = ready!(self.poll_report(context))? {
                 return Poll::Ready(Ok(reply));
@@ -574,7 +599,7 @@ async fn open(
 }
 
 fn ended() -> Error {
-    Error::ConnectionLost("watch stream ended".to_owned())
+    Error::ConnectionLost("watch stream ended".into())
 }
 
 /// A stream that ends is a broken one.
@@ -588,7 +613,7 @@ impl Stream for Watcher {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let has_answers = self.reports.iter().any(|report| matches!(report, Report::Answer(_)));
-        if self.watches.is_empty() && !has_answers {
+        if self.watches.is_empty() && !has_answers && self.unread.is_empty() {
             return Poll::Ready(None);
         }
         self.get_mut().poll_answer(context).map(Some)

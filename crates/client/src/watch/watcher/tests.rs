@@ -2,7 +2,6 @@
 
 use super::tokens::REFUSED_TOKENS_MAX;
 use super::*;
-use crate::Config;
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_api::mvccpb::KeyValue;
 
@@ -14,12 +13,10 @@ fn answer(report: Option<Report>) -> Option<WatchResponse> {
     }
 }
 
-async fn watcher(start_revisions: &[i64]) -> Watcher {
-    let mut watcher = Client::new(&Config::default()).unwrap().watcher();
+fn watcher(start_revisions: &[i64]) -> Watcher {
+    let mut watcher = Client::builder(["127.0.0.1:2379"]).build().unwrap().watcher();
     for start_revision in start_revisions {
-        watcher
-            .create(WatchCreateRequest { start_revision: *start_revision, ..Default::default() })
-            .await;
+        watcher.add(WatchCreateRequest { start_revision: *start_revision, ..Default::default() });
     }
     watcher
 }
@@ -37,7 +34,7 @@ fn with_event(mut reply: WatchResponse, mod_revision: i64) -> WatchResponse {
 
 #[tokio::test]
 async fn a_watch_resumes_after_the_last_event() {
-    let mut watcher = watcher(&[0, 5]).await;
+    let mut watcher = watcher(&[0, 5]);
     let next = |watcher: &Watcher, id| watcher.watches[&id].next_revision;
 
     assert_eq!(answer(watcher.record(WatchResponse { created: true, ..reply(1, 10) })), None);
@@ -54,7 +51,7 @@ async fn a_watch_resumes_after_the_last_event() {
 
 #[tokio::test]
 async fn a_watch_resumes_after_the_last_event_also_if_it_began_before_its_creation() {
-    let mut watcher = watcher(&[0]).await;
+    let mut watcher = watcher(&[0]);
     watcher.record(WatchResponse { created: true, ..reply(1, 10) });
     watcher.record(with_event(reply(1, 10), 8));
     assert_eq!(watcher.watches[&1].next_revision, 9, "9 and 10 are still to come");
@@ -62,7 +59,7 @@ async fn a_watch_resumes_after_the_last_event_also_if_it_began_before_its_creati
 
 #[tokio::test]
 async fn progress_that_is_older_than_a_watch_is_not_its_own() {
-    let mut watcher = watcher(&[5]).await;
+    let mut watcher = watcher(&[5]);
     assert!(watcher.record(reply(1, 10)).is_none(), "it is not created yet");
     assert_eq!(watcher.watches[&1].next_revision, 5);
     watcher.record(reply(-1, 10));
@@ -86,7 +83,7 @@ async fn progress_that_is_older_than_a_watch_is_not_its_own() {
 
 #[tokio::test]
 async fn another_cluster_ends_a_watch_and_an_older_revision_is_verified() {
-    let mut watcher = watcher(&[0]).await;
+    let mut watcher = watcher(&[0]);
     let created = |cluster_id, revision| WatchResponse {
         header: Some(ResponseHeader { cluster_id, revision, ..Default::default() }),
         created: true,
@@ -103,7 +100,7 @@ async fn another_cluster_ends_a_watch_and_an_older_revision_is_verified() {
 
 #[tokio::test]
 async fn fragments_are_joined_or_dropped() {
-    let mut watcher = watcher(&[5]).await;
+    let mut watcher = watcher(&[5]);
     let fragment =
         |revision| WatchResponse { fragment: true, ..with_event(reply(1, 10), revision) };
     assert!(watcher.record(fragment(7)).is_none());
@@ -124,7 +121,7 @@ async fn fragments_are_joined_or_dropped() {
 
 #[tokio::test]
 async fn a_refusal_belongs_to_the_oldest_unanswered_creation() {
-    let mut watcher = watcher(&[0, 0, 0]).await;
+    let mut watcher = watcher(&[0, 0, 0]);
     watcher.creations = [1, 2, 3].into();
     watcher.cancel(1).await;
     for is_reported in [false, true] {
@@ -149,9 +146,9 @@ async fn a_refused_token_is_replaced_but_not_for_ever() {
     };
     let token = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     let permission = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-    let mut anonymous = watcher(&[0]).await;
+    let mut anonymous = watcher(&[0]);
     assert!(!anonymous.is_refused_token(&refused(token)));
-    let client = Client::new(&Config::default()).unwrap();
+    let client = Client::builder(["127.0.0.1:2379"]).build().unwrap();
     let mut user = client.with_credentials("me", "secret").watcher();
     for _ in 0..REFUSED_TOKENS_MAX {
         assert!(user.is_refused_token(&refused(token)));
@@ -163,10 +160,10 @@ async fn a_refused_token_is_replaced_but_not_for_ever() {
 
 #[tokio::test]
 async fn progress_is_requested_once_there_is_a_stream() {
-    let mut nothing = watcher(&[]).await;
+    let mut nothing = watcher(&[]);
     nothing.request_progress().await;
     assert_eq!(nothing.progress_requests, 0, "there are no watches");
-    let mut waiting = watcher(&[0]).await;
+    let mut waiting = watcher(&[0]);
     waiting.request_progress().await;
     assert_eq!(waiting.progress_requests, 1);
 }

@@ -17,7 +17,6 @@ use super::names::{bounded, prune};
 use super::split::Split;
 use super::usage::{Groups, Meter};
 use crate::diagnosis::Denial;
-use crate::pages::Pages;
 
 /// Keys per request.
 const PAGE: i64 = 500;
@@ -278,7 +277,8 @@ async fn read_all(
     mut after_page: impl FnMut(&Sizes),
 ) -> Result<(), Error> {
     // Any member may answer: sizes that are a little old do no harm.
-    let mut pages = Pages::new(client, Get::all().serializable(), PAGE);
+    let mut pages =
+        client.range_pages(Get::all().serializable().limit(PAGE)).at_newest_revisions().bounded();
     let mut is_first = true;
     while let Some(page) = pages.next().await? {
         for kv in &page.kvs {

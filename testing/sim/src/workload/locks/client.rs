@@ -104,7 +104,7 @@ impl Client {
             let error = match self.within(patience, call).await {
                 Some(Ok(answer)) => return Ok(answer),
                 Some(Err(CallError::NotSent)) => None,
-                Some(Err(CallError::Lost)) => Some(Error::ConnectionLost("reset".to_owned())),
+                Some(Err(CallError::Lost)) => Some(Error::ConnectionLost("reset".into())),
                 Some(Err(CallError::Rpc(error))) => Some(Error::Rpc(error)),
                 None => Some(Error::DeadlineExceeded { last_attempt: None }),
             };

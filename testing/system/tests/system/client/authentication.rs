@@ -53,7 +53,7 @@ async fn attempt(proxy: &Relay, scheme: &str, tls: Option<Tls>) -> Result<(), St
         }
     }
     match last {
-        Error::DeadlineExceeded { last_attempt: Some(text) } => Err(text),
+        Error::DeadlineExceeded { last_attempt: Some(last) } => Err(last.to_string()),
         error => Err(error.to_string()),
     }
 }

@@ -1,17 +1,22 @@
 //! Sessions, locks, elections and transactions against a real server.
 
+use std::cell::Cell;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_api::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, RangeResponse};
 use retcd_client::concurrency::{Election, Error, Isolation, Mutex, Session, Stm, transact};
-use retcd_client::{Client, Txn, prefix_end};
+use retcd_client::{Client, Delete, Txn, prefix_end};
+use retcd_testkit::{Relay, RelayMode};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::client::fixture::{TIMEOUT, client, member, test_each_server, until_count};
+use crate::client::fixture::{
+    TIMEOUT, client, client_of, in_time, member, test_each_server, until_count,
+};
 
 async fn session(client: &Client) -> Session {
     Session::start(client).await.unwrap()
@@ -118,21 +123,18 @@ async fn lock_keys_are_those_of_go(server: &Path) {
     locked.unlock().await.unwrap();
 }
 
-test_each_server!(a_session_keeps_a_mutex_until_its_last_task_releases_it);
-async fn a_session_keeps_a_mutex_until_its_last_task_releases_it(server: &Path) {
+test_each_server!(tasks_that_share_a_session_exclude_each_other);
+async fn tasks_that_share_a_session_exclude_each_other(server: &Path) {
     let member = member(server);
     let client = client(&member);
     let (one, other) = (session(&client).await, session(&client).await);
     let mutex = Mutex::new(&one, "m");
     let first = mutex.lock().await.unwrap();
-    let second = mutex.try_lock().await.unwrap();
-    assert_eq!(second.fencing_token(), first.fencing_token());
-    drop(second);
-    mutex.lock().await.unwrap().unlock().await.unwrap();
+    assert_eq!(Mutex::new(&one, "m").try_lock().await.unwrap_err(), Error::Locked);
     let others = Mutex::new(&other, "m");
     assert_eq!(others.try_lock().await.unwrap_err(), Error::Locked);
 
-    // Neither does one of two waiting tasks take the place from the other.
+    // A task that gives up does not block the next one of its session.
     let waiting = || {
         let others = others.clone();
         tokio::spawn(async move { others.lock().await })
@@ -147,14 +149,17 @@ async fn a_session_keeps_a_mutex_until_its_last_task_releases_it(server: &Path) 
 
     // Each release and each attempt may meet at the server.
     held.unlock().await.unwrap();
-    let mut tasks = JoinSet::new();
+    let (mut tasks, last_token) = (JoinSet::new(), Arc::new(AtomicI64::new(0)));
     for _ in 0..4 {
-        let (client, mutex) = (client.clone(), mutex.clone());
+        let (client, mutex, last_token) = (client.clone(), mutex.clone(), last_token.clone());
         tasks.spawn(async move {
             for _ in 0..25 {
                 let locked = mutex.lock().await.unwrap();
+                let token = locked.fencing_token();
+                assert!(last_token.swap(token, Ordering::SeqCst) < token);
                 let check = Txn::new().when(locked.is_owner());
                 assert!(client.txn(check).await.unwrap().succeeded, "the mutex is held");
+                assert_eq!(last_token.load(Ordering::SeqCst), token);
                 locked.unlock().await.unwrap();
             }
         });
@@ -275,6 +280,28 @@ async fn candidates_lead_one_after_the_other(server: &Path) {
     assert_eq!(first.leader().await.unwrap_err(), Error::NoLeader);
 }
 
+test_each_server!(a_holder_learns_that_its_key_is_deleted_or_its_lease_is_not_renewed);
+async fn a_holder_learns_that_its_key_is_deleted_or_its_lease_is_not_renewed(server: &Path) {
+    let member = member(server);
+    let relay = Relay::start(&member.endpoint()).await;
+    let session = Session::with_ttl(&client_of(&[relay.endpoint()]), 5).await.unwrap();
+    let leadership = Election::new(&session, "e").campaign("first").await.unwrap();
+    let locked = Mutex::new(&session, "m").lock().await.unwrap();
+    let losses = async {
+        tokio::select! { () = leadership.lost() => {}, () = locked.lost() => {} }
+    };
+    tokio::select! {
+        () = losses => panic!("nothing is lost"),
+        proclaimed = leadership.proclaim("second") => proclaimed.unwrap(),
+    }
+    client(&member).delete_range(Delete::key(leadership.key())).await.unwrap();
+    in_time("the deletion is noticed", leadership.lost()).await;
+    assert!(session.is_certain());
+    relay.set(RelayMode::Silence);
+    in_time("the expiry is noticed", locked.lost()).await;
+    assert!(!session.is_certain());
+}
+
 test_each_server!(a_second_campaign_replaces_the_value);
 async fn a_second_campaign_replaces_the_value(server: &Path) {
     let member = member(server);
@@ -322,24 +349,24 @@ async fn no_increment_is_lost(server: &Path) {
 async fn interrupted(client: &Client, isolation: Isolation) -> (String, usize) {
     put(client, "x", "old").await;
     put(client, "y", "old").await;
-    let (mut runs, mut seen) = (0, String::new());
+    let (runs, seen) = (Cell::new(0), Cell::new(String::new()));
     let done = transact(client, isolation, async |stm: &mut Stm| {
-        runs += 1;
+        runs.update(|runs| runs + 1);
         stm.get("x").await?;
-        if runs == 1 {
+        if runs.get() == 1 {
             put(client, "x", "new").await;
             put(client, "y", "new").await;
         }
         let y = stm.get("y").await?.unwrap();
-        if runs == 1 {
-            seen = String::from_utf8(y.to_vec()).unwrap();
+        if runs.get() == 1 {
+            seen.set(String::from_utf8(y.to_vec()).unwrap());
         }
         assert_eq!(stm.get("y").await?, Some(y), "reading again gives the same");
         stm.put("z", "done");
         Ok::<_, retcd_client::Error>(())
     });
     done.await.unwrap();
-    (seen, runs)
+    (seen.take(), runs.get())
 }
 
 test_each_server!(isolation_levels_differ_in_what_they_see_and_check);
@@ -364,18 +391,18 @@ async fn only_snapshot_isolation_minds_blind_writes(server: &Path) {
     for (isolation, expected) in
         [(Isolation::SerializableSnapshot, 2), (Isolation::Serializable, 1)]
     {
-        let mut runs = 0;
+        let runs = Cell::new(0);
         let done = transact(&client, isolation, async |stm: &mut Stm| {
-            runs += 1;
+            runs.update(|runs| runs + 1);
             stm.get("read").await?;
-            if runs == 1 {
+            if runs.get() == 1 {
                 put(&client, "written", "by another").await;
             }
             stm.put("written", "by us");
             Ok::<_, retcd_client::Error>(())
         });
         done.await.unwrap();
-        assert_eq!(runs, expected, "{isolation:?}");
+        assert_eq!(runs.get(), expected, "{isolation:?}");
     }
 }
 
@@ -384,11 +411,11 @@ async fn a_transaction_starts_over_when_its_snapshot_is_compacted(server: &Path)
     let member = member(server);
     let client = client(&member);
     put(&client, "x", "1").await;
-    let mut runs = 0;
+    let runs = Cell::new(0);
     let done = transact(&client, Isolation::Serializable, async |stm: &mut Stm| {
-        runs += 1;
+        runs.update(|runs| runs + 1);
         stm.get("x").await?;
-        if runs == 1 {
+        if runs.get() == 1 {
             let revision = put(&client, "y", "1").await;
             client.compact(CompactionRequest { revision, physical: true }).await?;
         }
@@ -399,7 +426,7 @@ async fn a_transaction_starts_over_when_its_snapshot_is_compacted(server: &Path)
         Ok::<_, retcd_client::Error>(y)
     });
     assert_eq!(done.await.unwrap().value.unwrap(), "1");
-    assert_eq!(runs, 2);
+    assert_eq!(runs.get(), 2);
     assert_eq!(under(&client, "x").await.count, 0);
 }
 

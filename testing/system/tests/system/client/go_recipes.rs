@@ -4,9 +4,9 @@
 
 use std::process::Command;
 
+use retcd_client::Client;
 use retcd_client::concurrency::{Election, Error, Mutex, Session};
 use retcd_client::naming::{Endpoint, Endpoints};
-use retcd_client::{Client, Config};
 use retcd_testkit::{Member, Process, go_program, server_binary};
 use serde_json::json;
 use tokio::time::timeout;
@@ -17,8 +17,7 @@ use crate::client::fixture::TIMEOUT;
 async fn go_and_rust_share_locks_elections_and_services() {
     let Some(program) = go_program("go/client/recipes") else { return };
     let member = Member::start(&server_binary(), &[]);
-    let config = Config { endpoints: vec![member.endpoint()], ..Config::default() };
-    let client = Client::new(&config).unwrap().with_timeout(TIMEOUT);
+    let client = Client::builder([member.endpoint()]).build().unwrap().with_timeout(TIMEOUT);
     let session = Session::start(&client).await.unwrap();
     let service = Endpoints::new(&client, "s").unwrap();
     let here = Endpoint { addr: "1:1".to_owned(), metadata: json!({"zone": "a"}) };

@@ -72,6 +72,36 @@ async fn a_shutdown_that_cannot_revoke_fails_and_can_be_repeated() {
 }
 
 #[tokio::test]
+async fn releases_end_without_a_cluster() {
+    let (member, ttl) = (member(&server_binary()), Duration::from_secs(5));
+    let relay = Relay::start(&member.endpoint()).await;
+    let client = Client::builder([relay.endpoint()]).build().unwrap();
+    let [session, closed] =
+        [Session::with_ttl(&client, ttl).await, Session::with_ttl(&client, ttl).await]
+            .map(Result::unwrap);
+    let locked = Mutex::new(&session, "held").lock().await.unwrap();
+    let leadership = Election::new(&session, "led").campaign("me").await.unwrap();
+    let entered = DoubleBarrier::new(&session, "barrier", 1).enter().await.unwrap();
+    let service = Endpoints::new(&client, "service").unwrap();
+    let registration = service.register(Endpoint::new("10.0.0.7:80"), ttl).await.unwrap();
+    let cache = Leasing::start(&client, "leasing/", ttl).await.unwrap();
+    relay.set(RelayMode::Silence);
+    let releases = async {
+        tokio::join!(
+            async { closed.close().await.unwrap_err() },
+            async { locked.unlock().await.unwrap_err() },
+            async { leadership.resign().await.unwrap_err() },
+            async { entered.leave().await.unwrap_err() },
+            async { registration.deregister().await.unwrap_err() },
+            async { cache.close().await.unwrap_err() },
+            async { client.lease_revoke(1).await.unwrap_err() },
+            async { client.unlock("key").await.unwrap_err() },
+        )
+    };
+    in_time("all releases end", Box::pin(releases)).await;
+}
+
+#[tokio::test]
 async fn a_session_that_has_ended_gets_no_guard() {
     let member = member(&server_binary());
     let session = Session::with_ttl(&client(&member), TTL).await.unwrap();

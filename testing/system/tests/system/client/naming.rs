@@ -305,7 +305,7 @@ fn service_authority() -> Authority {
 }
 
 #[tokio::test]
-async fn the_resolver_encrypts_addresses_with_and_without_a_scheme() {
+async fn addresses_with_and_without_a_scheme_are_encrypted_once() {
     let (registry, authority) = (member(&server_binary()), service_authority());
     let acceptor = authority.acceptor("service", &["h2"], false);
     let relay = Relay::start_with(&registry.endpoint(), Some(acceptor)).await;
@@ -315,6 +315,13 @@ async fn the_resolver_encrypts_addresses_with_and_without_a_scheme() {
         Endpoints::new(&client, "s").unwrap().add("s/a", endpoint, 0).await.unwrap();
         let resolver = Resolver::new(&client, "s").tls(Tls::new().ca_pem(authority.pem("ca.crt")));
         until_answered(resolver.resolve().await.unwrap().channel(), &ids).await;
+
+        let ca = Certificate::from_pem(authority.pem("ca.crt"));
+        let destination = Channel::from_shared(format!("https://{}", relay.endpoint())).unwrap();
+        let destination =
+            destination.tls_config(ClientTlsConfig::new().ca_certificate(ca)).unwrap();
+        let by_tonic = resolve_with(&client, "s", move |_| Some(destination.clone())).await;
+        until_answered(by_tonic.unwrap().channel(), &ids).await;
     }
 }
 

@@ -114,6 +114,28 @@ async fn watches_survive_a_restart_without_loss_or_repetition(server: &Path) {
     assert_eq!(values(&mut watcher, 2).await, ["3", "4"]);
 }
 
+test_each_server!(an_awaited_watch_sees_the_next_write);
+async fn an_awaited_watch_sees_the_next_write(server: &Path) {
+    let member = member(server);
+    let relay = Relay::start(&member.endpoint()).await;
+    let (writer, client) = (client_of(&[member.endpoint()]), client_of(&[relay.endpoint()]));
+    let mut watcher = client.watcher();
+    for key in ["a", "b", "c", "d", "e"] {
+        let mut watch = client.watch(Watch::key(key)).await;
+        writer.put(put(key, "first")).await.unwrap();
+        watcher.create(Watch::key(key)).await;
+        writer.put(put(key, key)).await.unwrap();
+        let event = &watch.next().await.unwrap().events[0];
+        assert_eq!(event.kv.as_ref().unwrap().value, "first");
+    }
+    assert_eq!(values(&mut watcher, 5).await, ["a", "b", "c", "d", "e"]);
+
+    let mut refused = client.watcher();
+    let (key, range_end) = ("b".into(), "a".into());
+    refused.create(WatchCreateRequest { key, range_end, ..Default::default() }).await;
+    assert!(tokio_stream::StreamExt::next(&mut refused).await.unwrap().unwrap().canceled);
+}
+
 test_each_server!(watches_share_a_stream_until_they_are_canceled);
 async fn watches_share_a_stream_until_they_are_canceled(server: &Path) {
     let member = member(server);

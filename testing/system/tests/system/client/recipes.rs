@@ -8,7 +8,7 @@ use std::time::Duration;
 use retcd_api::error::RpcError;
 use retcd_client::concurrency::{
     DoubleBarrier, Election, Error, Isolation, Mutex, PriorityQueue, Queue, RwMutex, Session, Stm,
-    transact_cloned,
+    transact,
 };
 use retcd_client::naming::{Endpoint, Endpoints};
 use retcd_client::{
@@ -167,7 +167,7 @@ async fn a_spawned_transaction_borrows_and_is_repeated(server: &Path) {
             stm.put(name.as_str(), "new");
             Ok::<_, retcd_client::Error>(old)
         };
-        let committed = transact_cloned(&client, Isolation::default(), body).await.unwrap();
+        let committed = transact(&client, Isolation::default(), body).await.unwrap();
         assert_eq!((committed.value.unwrap(), runs.into_inner()), ("conflict".into(), 2));
     };
     in_time("the transaction", tokio::spawn(transaction)).await.unwrap();

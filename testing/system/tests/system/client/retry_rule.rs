@@ -163,10 +163,15 @@ async fn errors_say_whether_a_write_may_have_happened(server: &Path) {
         loop {
             rounds += 1;
             let before = version(&direct, "counter").await;
-            proxy.set(if rounds % 2 == 0 { RelayMode::DropReplies } else { RelayMode::Pass });
-            // A few writes arrive, with or without an answer; or none can, because the writer waits for one.
-            let some = async { while version(&direct, "counter").await < before + 3 {} };
-            let _ = tokio::time::timeout(Duration::from_millis(50), some).await;
+            // A connection that has served no call would be redialed only after a pause.
+            while version(&direct, "counter").await < before + 3 {}
+            if rounds % 2 == 0 {
+                proxy.set(RelayMode::DropReplies);
+                let before = version(&direct, "counter").await;
+                // A write arrives without an answer; or none can, because the writer waits for one.
+                let next = async { while version(&direct, "counter").await == before {} };
+                let _ = tokio::time::timeout(Duration::from_millis(50), next).await;
+            }
             let connections = proxy.connections();
             proxy.set(RelayMode::Pass);
             proxy.cut();

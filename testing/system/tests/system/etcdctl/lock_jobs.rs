@@ -1,11 +1,13 @@
-//! `lock` holds the lock for as long as any process of its command runs.
+//! The job of `lock` ends before its lock can, and is not killed while the lock is held.
 #![cfg(target_os = "linux")]
 
 use std::path::Path;
 
 use retcd_testkit::fixture::etcdctl;
 use retcd_testkit::wait::{equal, until_blocking};
-use retcd_testkit::{Member, Process, TIMEOUT, binary, clean_command, server_binary};
+use retcd_testkit::{
+    Member, Process, Relay, RelayMode, TIMEOUT, binary, clean_command, server_binary,
+};
 use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
 
 /// Runs `script` under a lock, after the shell commands of `prelude` in etcdctl's own process.
@@ -29,13 +31,14 @@ fn is_running(id: Pid) -> bool {
 #[test]
 fn sigterm_ends_all_workers_before_the_next_holder_starts() {
     let member = Member::start(&server_binary(), &[]);
-    // An orphan in its own session, which ignores SIGTERM.
-    let script = r#"(setsid sh -c 'trap "" TERM; echo pid $$; exec sleep 100' &); exec sleep 100"#;
+    // An orphan in its own session, which needs longer than the TTL to finish.
+    let script = r#"(setsid sh -c 'trap "sleep 7; echo finished; exit" TERM; sleep 100 & echo pid $$; wait' &); exec sleep 100"#;
     let mut first = lock(&member, "", script);
     let worker = next_id(&mut first);
     let mut second = lock(&member, "", &format!("test ! -e /proc/{}", worker.as_raw_nonzero()));
     first.terminate();
     assert!(second.wait(TIMEOUT).success());
+    first.expect("finished", TIMEOUT);
     assert_eq!(first.wait(TIMEOUT).code(), Some(255));
     assert_eq!(first.stderr(), b"Error: signal: terminated\n");
 }
@@ -55,13 +58,25 @@ fn a_command_cleans_up_under_the_lock_after_sigterm() {
 }
 
 #[test]
+fn a_sigterm_to_the_whole_group_is_not_repeated_during_the_cleanup() {
+    let member = Member::start(&server_binary(), &[]);
+    let script = "trap 'sleep 2; exit $?' TERM; sleep 100 & echo pid $PPID; wait";
+    let mut command = clean_command(Path::new("setsid"));
+    command.arg(binary("etcdctl")).args(["--endpoints", &member.endpoint(), "lock", "door"]);
+    let mut process = Process::spawn(command.args(["--", "sh", "-c", script]));
+    let supervisor = next_id(&mut process);
+    until_blocking(TIMEOUT, || equal(&getpgid(Some(supervisor)), &Ok(supervisor)));
+    kill_process_group(Pid::from_raw(process.id().cast_signed()).unwrap(), Signal::TERM).unwrap();
+    assert_eq!(process.wait(TIMEOUT).code(), Some(0));
+}
+
+#[test]
 fn a_lost_lease_ends_the_workers_but_no_inherited_process() {
     let member = Member::start(&server_binary(), &[]);
     let background = "sleep 100 >&- 2>&- & echo pid $!;";
-    let mut process = lock(&member, background, &format!("{background} echo $ETCD_LOCK_KEY"));
+    let mut process = lock(&member, background, &format!("{background} echo $ETCD_LOCK_KEY; wait"));
     let (inherited, worker) = (next_id(&mut process), next_id(&mut process));
     let key = process.expect("door/", TIMEOUT);
-    // The command exits, and its worker keeps the lock.
     let lease = key.trim().trim_start_matches("door/");
     etcdctl(&member.endpoint()).expect(&["lease", "revoke", lease]);
     assert_eq!(process.wait(TIMEOUT).code(), Some(1));
@@ -70,13 +85,53 @@ fn a_lost_lease_ends_the_workers_but_no_inherited_process() {
 }
 
 #[test]
-fn a_daemon_outlives_the_lock() {
+fn a_server_that_the_command_has_started_outlives_the_lock() {
     let member = Member::start(&server_binary(), &[]);
-    let mut process = lock(&member, "", "setsid sleep 100 >&- 2>&- & echo pid $!");
-    let daemon = next_id(&mut process);
-    assert!(process.wait(TIMEOUT).success());
-    assert!(is_running(daemon));
-    kill_process(daemon, Signal::KILL).unwrap();
+    for launcher in ["setsid", "nohup"] {
+        let mut process =
+            lock(&member, "", &format!("{launcher} sleep 100 >/dev/null 2>&1 & echo pid $!"));
+        let server = next_id(&mut process);
+        assert!(process.wait(TIMEOUT).success());
+        assert!(is_running(server));
+        kill_process(server, Signal::KILL).unwrap();
+    }
+}
+
+#[test]
+fn a_job_ends_before_the_next_holder_starts_when_renewals_stop() {
+    let member = Member::start(&server_binary(), &[]);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    for is_stopped in [false, true] {
+        let relay = runtime.block_on(Relay::start(&member.endpoint()));
+        let script = "trap 'echo notified' TERM; echo pid $$; while :; do sleep 0.1; done";
+        let arguments = ["lock", "door", "--ttl=5", "--", "sh", "-c", script];
+        let mut first = etcdctl(&relay.endpoint()).spawn(&arguments);
+        let job = next_id(&mut first).as_raw_nonzero();
+        if is_stopped {
+            first.pause();
+        } else {
+            relay.set(RelayMode::Silence);
+        }
+        let mut second = lock(&member, "", &format!("test ! -e /proc/{job}/exe"));
+        assert!(second.wait(TIMEOUT).success());
+        first.expect("notified", TIMEOUT);
+        first.resume();
+        relay.set(RelayMode::Pass);
+        assert_eq!(first.wait(TIMEOUT).code(), Some(1));
+    }
+}
+
+#[test]
+fn a_pause_of_the_supervisor_ends_no_job_and_sigterm_ends_a_stopped_one() {
+    let member = Member::start(&server_binary(), &[]);
+    let script = "echo pid $PPID; kill -STOP $PPID; sleep 6; kill -CONT $PPID; sleep 1; \
+                  echo pid $$; kill -STOP $$";
+    let mut process = lock(&member, "", script);
+    let [_, command] = [(); 2].map(|()| next_id(&mut process).as_raw_nonzero());
+    let stat = || std::fs::read_to_string(format!("/proc/{command}/stat")).unwrap();
+    until_blocking(TIMEOUT, || equal(&stat().contains(") T "), &true));
+    process.terminate();
+    assert_eq!(process.wait(TIMEOUT).code(), Some(255));
 }
 
 #[test]

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{MoveLeaderRequest, PutRequest};
-use retcd_client::{Client, Config, Get};
+use retcd_client::{Client, Get};
 use retcd_testkit::{
     BucketFaults, BucketServer, Cluster, Member, Plan, Relay, RelayMode, binary, server_binary,
 };
@@ -220,8 +220,7 @@ fn number_in(value: &[u8]) -> Option<u64> {
 
 /// Writes until the members are gone.
 async fn write(endpoint: String, name: u64, stopped: Arc<AtomicBool>) -> Vec<Write> {
-    let config = Config { endpoints: vec![endpoint], ..Config::default() };
-    let client = Client::new(&config).unwrap().with_timeout(Duration::from_secs(1));
+    let client = Client::builder([endpoint]).build().unwrap().with_timeout(Duration::from_secs(1));
     let mut writes = Vec::new();
     // A put without an answer may still be done after a later one, so its key is given up.
     let mut unanswered = 0;
@@ -324,8 +323,8 @@ fn restore(location: &str, environment: &[(&str, String)]) -> Member {
 
 /// The number of each key.
 async fn read(member: &Member) -> BTreeMap<String, u64> {
-    let config = Config { endpoints: vec![member.endpoint()], ..Config::default() };
-    let found = Client::new(&config).unwrap().range(Get::all()).await.unwrap();
+    let found =
+        Client::builder([member.endpoint()]).build().unwrap().range(Get::all()).await.unwrap();
     let entry = |kv: retcd_api::mvccpb::KeyValue| {
         let number = number_in(&kv.value).filter(|number| kv.value == value(*number));
         (String::from_utf8(kv.key.to_vec()).unwrap(), number.expect("values are restored whole"))

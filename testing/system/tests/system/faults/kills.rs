@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
-use retcd_client::{Client, Config, Txn, prefix_range};
+use retcd_client::{Client, Txn, prefix_range};
 use retcd_testkit::wait::Deadline;
 use retcd_testkit::{CLUSTER_TIMEOUT, Member, server_binary};
 use tokio::task::JoinSet;
@@ -29,8 +29,10 @@ struct Acknowledged {
 }
 
 fn client(endpoint: &str) -> Client {
-    let config = Config { endpoints: vec![endpoint.to_owned()], ..Config::default() };
-    Client::new(&config).expect("the endpoint is well formed").with_timeout(Duration::from_secs(5))
+    Client::builder([endpoint.to_owned()])
+        .build()
+        .expect("the endpoint is well formed")
+        .with_timeout(Duration::from_secs(5))
 }
 
 /// Writes until a write fails.

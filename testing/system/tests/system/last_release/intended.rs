@@ -12,4 +12,4 @@ pub(super) const ROWS: &[&str] = &[
 
 /// Documented programs that no longer compile or run, by their names in `programs.rs`.
 #[allow(dead_code, reason = "only the build script reads it")]
-pub(super) const PROGRAMS: &[&str] = &[];
+pub(super) const PROGRAMS: &[&str] = &["election", "kv", "mutex", "session", "stm", "txn", "watch"];

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use retcd_api::error::Code;
 use retcd_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
-use retcd_client::{Client, Config, Error};
+use retcd_client::{Client, Error};
 use retcd_testkit::wait::{equal, until};
 use retcd_testkit::{Member, TIMEOUT, server_binary, small_disk};
 
@@ -110,8 +110,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 fn client(member: &Member) -> Client {
-    let config = Config { endpoints: vec![member.endpoint()], ..Config::default() };
-    Client::new(&config).unwrap().with_timeout(TIMEOUT)
+    Client::builder([member.endpoint()]).build().unwrap().with_timeout(TIMEOUT)
 }
 
 async fn put(client: &Client, key: &str, bytes: usize) -> Result<(), Error> {

@@ -10,7 +10,7 @@ use prost::Message;
 use retcd_api::error::Code;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request::RequestRange;
-use retcd_client::{Client, Config};
+use retcd_client::Client;
 use retcd_testkit::http::post;
 use retcd_testkit::{Member, server_binary};
 
@@ -20,8 +20,8 @@ const VALUE_BYTES: usize = 1_000_000;
 /// A member with a list of 40 MB.
 async fn member() -> (Member, Client) {
     let member = Member::start(&server_binary(), &[]);
-    let config = Config { endpoints: vec![member.endpoint()], ..Config::default() };
-    let client = Client::new(&config).unwrap().with_timeout(Duration::from_secs(30));
+    let client =
+        Client::builder([member.endpoint()]).build().unwrap().with_timeout(Duration::from_secs(30));
     write_all(&client, 0).await;
     (member, client)
 }
@@ -127,8 +127,8 @@ async fn uncached_gets_beyond_the_memory_budget_wait_and_are_served() {
         "--election-timeout=30000",
     ];
     let member = Member::start(&server_binary(), &flags);
-    let config = Config { endpoints: vec![member.endpoint()], ..Config::default() };
-    let client = Client::new(&config).unwrap().with_timeout(Duration::from_secs(90));
+    let client =
+        Client::builder([member.endpoint()]).build().unwrap().with_timeout(Duration::from_secs(90));
     write_all(&client, 0).await;
     // The client library would repeat a refused call.
     let (sender, mut gets) = (connect(&member).await, tokio::task::JoinSet::new());

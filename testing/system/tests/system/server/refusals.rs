@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-use retcd_client::{Client, Config, Txn};
+use retcd_client::{Client, Txn};
 use retcd_testkit::fixture::assert_refused;
 use retcd_testkit::{Member, server_binary};
 
@@ -18,12 +18,9 @@ impl Fixture {
     /// A member with one key, at revision 2.
     async fn start() -> Self {
         let member = Member::start(&server_binary(), &[]);
-        let config = Config {
-            endpoints: vec![member.endpoint()],
-            request_bytes_max: 64 << 20,
-            ..Config::default()
-        };
-        let client = Client::new(&config)
+        let client = Client::builder([member.endpoint()])
+            .size_limits(64 << 20, 0)
+            .build()
             .expect("the endpoint is well formed")
             .with_timeout(Duration::from_secs(10));
         client.put(put("key", "value")).await.expect("the member serves");

@@ -3,15 +3,13 @@
 use std::task::{Poll, Waker};
 
 use super::{Phase, State};
-use crate::connection::http2::Failover;
+use crate::connection::http2::request::Failover;
 use crate::error::Failure;
 
 /// The counters and wakers that the state keeps for the monitor.
 #[derive(Debug, Default)]
 pub(in crate::connection::http2) struct Monitored {
     pub(in crate::connection::http2) received_bytes: u64,
-    /// Whether any call has got a response.
-    pub(in crate::connection::http2) has_responded: bool,
     pub(super) has_abandoned: bool,
     pub(super) on_open: Option<Waker>,
     pub(super) on_close: Option<Waker>,

@@ -20,10 +20,12 @@ use tokio::sync::Notify;
 
 pub(super) use self::activity::Activity;
 use self::activity::Monitored;
-use super::call::Request;
 use super::fields::{self, Encoder};
 use super::incoming::Incoming;
+use super::request::Request;
 use super::stream::{STREAM_WINDOW, Stream, StreamHasher};
+use crate::connect_failure::ConnectFailureKind;
+use crate::connection::end::{End, Reply};
 use crate::error::{Failure, http_error, internal};
 
 /// Room that each end has at first, by the protocol's default.
@@ -34,20 +36,6 @@ const WINDOW_MAX: i64 = (1 << 31) - 1;
 const STREAM_ID_MAX: u32 = (1 << 31) - 1;
 /// Size of the header fields of a response.
 const HEADER_LIST_BYTES_MAX: usize = 1 << 20;
-
-/// Why a connection is over.
-#[derive(Debug, Clone)]
-pub(super) struct End {
-    pub(super) reason: String,
-    /// The other side does not speak HTTP/2, so it has certainly not carried out anything.
-    pub(super) is_foreign: bool,
-}
-
-impl End {
-    pub(super) fn new(reason: impl Into<String>) -> Self {
-        End { reason: reason.into(), is_foreign: false }
-    }
-}
 
 /// What opening a stream has come to.
 pub(super) enum Opened {
@@ -142,9 +130,9 @@ impl State {
 
     /// Whether the server has shown that it speaks HTTP/2; before, `waker` is woken when it does, or when the connection
     /// ends.
-    pub(super) fn poll_settled(&mut self, waker: &Waker) -> Poll<Result<(), String>> {
+    pub(super) fn poll_settled(&mut self, waker: &Waker) -> Poll<Result<(), End>> {
         if let Phase::Over(end) = &self.phase {
-            return Poll::Ready(Err(end.reason.clone()));
+            return Poll::Ready(Err(end.clone()));
         }
         if self.has_settings {
             return Poll::Ready(Ok(()));
@@ -361,11 +349,8 @@ impl State {
     pub(super) fn end(&mut self, end: End, written: u64, woken: &mut Vec<Waker>) {
         for stream in self.streams.values_mut() {
             let reason = || end.reason.clone();
-            let server = self.encoder.authority();
             stream.finish(
-                Err(if end.is_foreign {
-                    Failure::Unconnected(format!("dial tcp {server}: {}", end.reason))
-                } else if stream.started >= written {
+                Err(if end.reply == Reply::Foreign || stream.started >= written {
                     Failure::Unsent(reason())
                 } else {
                     Failure::Lost(reason())
@@ -383,7 +368,11 @@ impl State {
 
     /// The end of a connection that the server has closed, with what is left of its input.
     pub(super) fn closed_by_server(&self, rest: &[u8]) -> End {
-        if self.has_settings || rest.is_empty() { End::new("EOF") } else { foreign(rest) }
+        if self.has_settings || rest.is_empty() {
+            End { reply: Reply::Closed, ..End::new("EOF") }
+        } else {
+            foreign(rest)
+        }
     }
 
     /// Takes as many whole frames as there are. Returns how many bytes they have.
@@ -506,7 +495,6 @@ impl State {
             self.continued = Some((head.stream, is_last, block.to_vec()));
             return Ok(());
         }
-        self.monitored.has_responded = true;
         self.fields.clear();
         let unpacked = self.decoder.decode(block, &mut self.fields, HEADER_LIST_BYTES_MAX);
         unpacked.map_err(|_| End::new("invalid header fields"))?;
@@ -621,12 +609,12 @@ fn no_trailers() -> Failure {
 
 /// The end of a connection to something else than an HTTP/2 server.
 fn foreign(input: &[u8]) -> End {
-    let reason = if input.starts_with(b"HTTP/") {
-        "the server speaks HTTP/1"
+    let end = if input.starts_with(b"HTTP/") {
+        End::new("the server speaks HTTP/1")
     } else if matches!(input, [0x15, 3, ..]) {
-        crate::connect_failure::SERVER_WANTS_TLS
+        End::of_kind(ConnectFailureKind::ServerWantsTls, "the server wants TLS")
     } else {
-        "the server does not speak HTTP/2"
+        End::new("the server does not speak HTTP/2")
     };
-    End { reason: reason.to_owned(), is_foreign: true }
+    End { reply: Reply::Foreign, ..end }
 }
