@@ -8,12 +8,14 @@
 //!   locks.rs  data.rs  views.rs  proxy.rs  discovery.rs    the workloads and their rules
 //!   service.rs      a discovered server
 //!   compare.rs      the benchmark beside Go's client
+//!   crowd.rs        the same for many clients at members with little CPU
 //! ```
 //!
 //! A seed fixes the settings and the faults. The processes are real, so their timing varies.
 #![allow(clippy::print_stdout, reason = "the report is the program's output")]
 
 mod compare;
+mod crowd;
 mod data;
 mod deployment;
 mod discovery;
@@ -64,6 +66,11 @@ enum Command {
         /// The program built from testing/system/go/client/failover
         go_client: PathBuf,
     },
+    /// Measures how 200 clients of each kind recover at TLS members with 0.1 cores. Needs root
+    Crowd {
+        /// The program built from testing/system/go/client/crowd
+        go_client: PathBuf,
+    },
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -77,6 +84,7 @@ fn main() -> anyhow::Result<ExitCode> {
     }
     match command {
         Command::Compare { go_client } => block_on(compare::run(&members, &go_client))?,
+        Command::Crowd { go_client } => block_on(crowd::run(&members, &go_client))?,
         Command::Run { seed, minutes } => {
             let first = seed.unwrap_or_else(|| Rng::random().below(1_000_000));
             let (started, mut failed) = (Instant::now(), Vec::new());

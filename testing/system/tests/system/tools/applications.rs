@@ -19,6 +19,8 @@ fn fixed_seeds_pass() {
 }
 
 #[test]
-fn the_go_side_of_the_benchmark_compiles() {
-    assert!(go_program("go/client/failover").is_none_or(|program| program.exists()));
+fn the_go_side_of_the_benchmarks_compiles() {
+    for source in ["go/client/failover", "go/client/crowd"] {
+        assert!(go_program(source).is_none_or(|program| program.exists()));
+    }
 }

@@ -1,0 +1,226 @@
+//! The crowd benchmark: how soon many clients write again after a fault of TLS members with little
+//! CPU. This client and Go's each get a cluster. `testing/system/go/client/crowd` is the Go side.
+
+use std::collections::HashMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use retcd_client::{Client, Put, Subscription, Tls, Watch};
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::deployment::MEMBERS;
+use crate::oracle::LIMIT;
+
+const CLIENTS: usize = 200;
+/// Each fault is measured this often, because elections take a random time.
+const ROUNDS: usize = 3;
+const PAUSE: Duration = Duration::from_secs(6);
+/// The time before each fault. This client then no longer spares a member that has been slow.
+const REST: Duration = Duration::from_secs(21);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    RestartOne,
+    RestartAll,
+    PauseAll,
+}
+
+const FAULTS: [Fault; 3] = [Fault::RestartOne, Fault::RestartAll, Fault::PauseAll];
+
+/// The median time until all clients have written, and the most dials of one client and address.
+struct Figures {
+    time: Duration,
+    dials: usize,
+}
+
+pub(crate) async fn run(members: &Path, go_client: &Path) -> Result<()> {
+    println!("Each cell: this client / Go's.\n");
+    println!("| fault | endpoints | all have written, s | most dials |\n|---|---|---|---|");
+    for endpoints in [1, MEMBERS] {
+        let ours = Box::pin(measure(members, None, endpoints)).await?;
+        let theirs = Box::pin(measure(members, Some(go_client), endpoints)).await?;
+        for ((fault, ours), theirs) in FAULTS.iter().zip(ours).zip(theirs) {
+            let times = [ours.time, theirs.time].map(|time| format!("{:.1}", time.as_secs_f64()));
+            let (times, dials) = (times.join(" / "), format!("{} / {}", ours.dials, theirs.dials));
+            println!("| {fault:?} | {endpoints} | {times} | {dials} |");
+        }
+    }
+    Ok(())
+}
+
+async fn measure(
+    members: &Path,
+    go_client: Option<&Path>,
+    endpoints: usize,
+) -> Result<Vec<Figures>> {
+    let (dir, server) = (tempfile::tempdir()?, members.join("etcd"));
+    let groups = (0..MEMBERS).map(CpuGroup::create).collect::<Result<Vec<_>>>()?;
+    let [cert, key] = ["crt", "key"].map(|name| dir.path().join(name).display().to_string());
+    let request =
+        "req -x509 -newkey rsa:2048 -nodes -subj /CN=member -addext subjectAltName=IP:127.0.0.1";
+    let mut openssl = Command::new("openssl");
+    let output =
+        openssl.args(request.split(' ')).args(["-out", &cert, "-keyout", &key]).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&server); MEMBERS])).await;
+    let ports = [(); MEMBERS].map(|()| Port::reserve());
+    for (slot, (group, port)) in groups.iter().zip(&ports).enumerate() {
+        let launcher = group.launcher(&server, &dir.path().join(slot.to_string()))?;
+        let urls = format!("http://{},{}", cluster.endpoint(slot), port.https_url());
+        let flags = ["--listen-client-urls", &urls, "--cert-file", &cert, "--key-file", &key];
+        cluster.kill(slot);
+        cluster.start_again_with(slot, MemberPlan::of(&launcher).with_args(&flags));
+    }
+    cluster.leader().await;
+    let endpoints: Vec<_> = ports[..endpoints].iter().map(Port::https_url).collect();
+    let mut crowd = Crowd::start(go_client, &cert, &endpoints).await?;
+
+    let mut figures = Vec::new();
+    for fault in FAULTS {
+        let (mut times, mut dials) = (Vec::new(), 0);
+        for _ in 0..ROUNDS {
+            cluster.leader().await;
+            sleep(REST).await;
+            let slots = if let Fault::RestartOne = fault { 0..1 } else { 0..MEMBERS };
+            let is_pause = matches!(fault, Fault::PauseAll);
+            slots
+                .clone()
+                .for_each(|slot| if is_pause { cluster.pause(slot) } else { cluster.kill(slot) });
+            crowd.begin_writes();
+            sleep(if is_pause { PAUSE } else { Duration::ZERO }).await;
+            slots.for_each(
+                |slot| if is_pause { cluster.resume(slot) } else { cluster.start_again(slot) },
+            );
+            let healed = Instant::now();
+            dials = dials.max(crowd.finish_writes().await?);
+            times.push(healed.elapsed());
+        }
+        times.sort();
+        figures.push(Figures { time: times[ROUNDS / 2], dials });
+    }
+    Ok(figures)
+}
+
+/// The connections that members have accepted, by client and address.
+type Dials = Arc<Mutex<HashMap<(usize, String), usize>>>;
+
+enum Crowd {
+    Go(Box<Process>),
+    Rust { clients: Vec<(Client, Subscription)>, dials: Dials, writes: JoinSet<()> },
+}
+
+impl Crowd {
+    /// Connects the clients one after the other. Each has a watch.
+    async fn start(go_client: Option<&Path>, ca: &str, endpoints: &[String]) -> Result<Self> {
+        if let Some(program) = go_client {
+            let mut go = Process::spawn(Command::new(program).arg(ca).args(endpoints));
+            go.expect("ready", CLUSTER_TIMEOUT);
+            return Ok(Crowd::Go(Box::new(go)));
+        }
+        let (mut clients, dials) = (Vec::new(), Dials::default());
+        for number in 0..CLIENTS {
+            let dials = dials.clone();
+            let dial = move |endpoint: &str| {
+                let (dials, address) = (dials.clone(), endpoint.replace("https://", ""));
+                Some(async move {
+                    let stream = TcpStream::connect(&address).await?;
+                    stream.set_nodelay(true)?;
+                    let mut dials = dials.lock().unwrap_or_else(PoisonError::into_inner);
+                    *dials.entry((number, address)).or_default() += 1;
+                    Ok(stream)
+                })
+            };
+            let client = Client::builder(endpoints).tls(Tls::new().ca_file(ca)).dial_with(dial);
+            let client = client.timeout(LIMIT).build()?;
+            for _ in endpoints {
+                write(client.clone()).await;
+            }
+            let watch = client.watch(Watch::key("watched")).await;
+            clients.push((client, watch));
+        }
+        Ok(Crowd::Rust { clients, dials, writes: JoinSet::new() })
+    }
+
+    fn begin_writes(&mut self) {
+        match self {
+            Crowd::Go(go) => go.send_line(""),
+            Crowd::Rust { clients, dials, writes } => {
+                dials.lock().unwrap_or_else(PoisonError::into_inner).clear();
+                writes.extend(clients.iter().map(|(client, _)| write(client.clone())));
+            }
+        }
+    }
+
+    /// Returns the most dials of one client and address since the writes began.
+    async fn finish_writes(&mut self) -> Result<usize> {
+        match self {
+            Crowd::Go(go) => {
+                let line = go.expect("dials ", CLUSTER_TIMEOUT);
+                Ok(line.trim().trim_start_matches("dials ").parse()?)
+            }
+            Crowd::Rust { dials, writes, .. } => {
+                let all = timeout(CLUSTER_TIMEOUT, std::mem::take(writes).join_all()).await;
+                all.context("the clients do not recover")?;
+                let dials = dials.lock().unwrap_or_else(PoisonError::into_inner);
+                Ok(dials.values().copied().max().unwrap_or(0))
+            }
+        }
+    }
+}
+
+async fn write(client: Client) {
+    while client.put(Put::new("key", "")).await.is_err() {
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// A control group with a tenth of a core, in cgroup v1 or v2. Drop its processes first.
+struct CpuGroup(PathBuf);
+
+impl CpuGroup {
+    fn create(slot: usize) -> Result<Self> {
+        let groups = fs::read_to_string("/proc/self/cgroup")?;
+        let own = |controller: &str| {
+            let mut lines =
+                groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+            lines.find(|(names, _)| names.split(',').any(|it| it == controller)).map(|it| it.1)
+        };
+        let (parent, file) = match own("cpu") {
+            Some(path) => (format!("/sys/fs/cgroup/cpu{path}"), "cpu.cfs_quota_us"),
+            None => (format!("/sys/fs/cgroup{}", own("").context("no cgroup")?), "cpu.max"),
+        };
+        let path = Path::new(&parent).join(format!("crowd-{}-{slot}", std::process::id()));
+        fs::create_dir(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        let group = CpuGroup(path);
+        // Microseconds in each period of 100 ms.
+        fs::write(group.0.join(file), "10000").with_context(|| format!("cannot set {file}"))?;
+        Ok(group)
+    }
+
+    /// Writes a script to `path` that runs `program` in this group.
+    fn launcher(&self, program: &Path, path: &Path) -> Result<PathBuf> {
+        let (group, program) = (self.0.display(), program.display());
+        fs::write(
+            path,
+            format!("#!/bin/sh\necho $$ >'{group}/cgroup.procs' && exec '{program}' \"$@\"\n"),
+        )?;
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
+        Ok(path.to_owned())
+    }
+}
+
+impl Drop for CpuGroup {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.0);
+    }
+}
