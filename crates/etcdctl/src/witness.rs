@@ -9,9 +9,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-/// How long the witness may take to die of a signal that etcdctl has got too.
+/// How long a sender may take from signaling etcdctl to signaling the witness.
 const DELAY_MAX: Duration = Duration::from_millis(150);
 
 pub(crate) struct Witness(Child);
@@ -23,16 +23,15 @@ impl Witness {
         command.spawn().ok().map(Witness)
     }
 
+    /// Ends the witness, and returns whether SIGTERM has reached it first.
     pub(crate) async fn is_terminated(&mut self) -> bool {
-        let death = async {
-            loop {
-                match self.0.try_wait() {
-                    Ok(None) => sleep(DELAY_MAX / 30).await,
-                    ended => return ended.ok()??.signal(),
-                }
-            }
-        };
-        timeout(DELAY_MAX, death).await == Ok(Some(Signal::TERM.as_raw()))
+        let started = Instant::now();
+        while matches!(self.0.try_wait(), Ok(None)) && started.elapsed() < DELAY_MAX {
+            sleep(DELAY_MAX / 30).await;
+        }
+        // On a busy host it may not have run yet. Its status still names the first fatal signal.
+        let _ = self.0.kill();
+        self.0.wait().is_ok_and(|status| status.signal() == Some(Signal::TERM.as_raw()))
     }
 }
 

@@ -103,7 +103,7 @@ fn leases_are_renewed_while_the_output_is_not_read() {
 #[test]
 fn a_command_ends_when_its_lock_is_lost() {
     let (_member, tool) = start();
-    let script = "trap 'echo released; exit' TERM; sleep 100 & echo $ETCD_LOCK_KEY; wait";
+    let script = "sleep 100 & trap 'echo released; exit' TERM; echo $ETCD_LOCK_KEY; wait";
     let mut lock = tool.spawn(&["lock", "door", "--ttl", "3", "--", "sh", "-c", script]);
     let key = lock.expect("door/", TIMEOUT);
     tool.expect(&["lease", "revoke", key.trim().rsplit('/').next().unwrap()]);

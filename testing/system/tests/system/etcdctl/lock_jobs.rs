@@ -1,4 +1,7 @@
 //! The job of `lock` ends before its lock can, and is not killed while the lock is held.
+//!
+//! The scripts start their workers before they set a trap. A worker that is forked later has the
+//! shell's handler for a moment, and loses a signal that arrives then.
 #![cfg(target_os = "linux")]
 
 use std::path::Path;
@@ -32,7 +35,7 @@ fn is_running(id: Pid) -> bool {
 fn sigterm_ends_all_workers_before_the_next_holder_starts() {
     let member = Member::start(&server_binary(), &[]);
     // An orphan in its own session, which needs longer than the TTL to finish.
-    let script = r#"(setsid sh -c 'trap "sleep 7; echo finished; exit" TERM; sleep 100 & echo pid $$; wait' &); exec sleep 100"#;
+    let script = r#"(setsid sh -c 'sleep 100 & trap "sleep 7; echo finished; exit" TERM; echo pid $$; wait' &); exec sleep 100"#;
     let mut first = lock(&member, "", script);
     let worker = next_id(&mut first);
     let mut second = lock(&member, "", &format!("test ! -e /proc/{}", worker.as_raw_nonzero()));
@@ -47,7 +50,7 @@ fn sigterm_ends_all_workers_before_the_next_holder_starts() {
 fn a_command_cleans_up_under_the_lock_after_sigterm() {
     let member = Member::start(&server_binary(), &[]);
     let get = format!("{} --endpoints {} get", binary("etcdctl").display(), member.endpoint());
-    let script = format!("trap '{get} $ETCD_LOCK_KEY; exit 3' TERM; sleep 100 & echo pid $!; wait");
+    let script = format!("sleep 100 & trap '{get} $ETCD_LOCK_KEY; exit 3' TERM; echo pid $!; wait");
     let mut process = lock(&member, "", &script);
     let worker = next_id(&mut process);
     process.terminate();
@@ -60,7 +63,7 @@ fn a_command_cleans_up_under_the_lock_after_sigterm() {
 #[test]
 fn a_sigterm_to_the_whole_group_is_not_repeated_during_the_cleanup() {
     let member = Member::start(&server_binary(), &[]);
-    let script = "trap 'sleep 2; exit $?' TERM; sleep 100 & echo pid $PPID; wait";
+    let script = "sleep 100 & trap 'sleep 2; exit $?' TERM; echo pid $PPID; wait";
     let mut command = clean_command(Path::new("setsid"));
     command.arg(binary("etcdctl")).args(["--endpoints", &member.endpoint(), "lock", "door"]);
     let mut process = Process::spawn(command.args(["--", "sh", "-c", script]));
@@ -177,7 +180,7 @@ fn a_command_cleans_up_under_the_lock_after_a_hangup() {
     let member = Member::start(&server_binary(), &[]);
     let get = format!("{} --endpoints {} get", binary("etcdctl").display(), member.endpoint());
     let script =
-        format!("trap '{get} $ETCD_LOCK_KEY; exit 3' HUP; sleep 100 & echo pid $PPID; wait");
+        format!("sleep 100 & trap '{get} $ETCD_LOCK_KEY; exit 3' HUP; echo pid $PPID; wait");
     let mut command = clean_command(Path::new("env"));
     command.args(["--default-signal=HUP", "setsid"]).arg(binary("etcdctl"));
     command.args(["--endpoints", &member.endpoint(), "lock", "door"]);
