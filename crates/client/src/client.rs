@@ -1,7 +1,7 @@
 //! The client and its configuration.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,9 +13,8 @@ use crate::connection::http2::{CustomMetadata, Pings};
 use crate::connection::io::Io;
 use crate::connection::tls::Tls;
 use crate::identity::{Credentials, Identity};
-use crate::lease::renewals::Renewals;
-use crate::ordering::Order;
-use crate::watch::hub::Hubs;
+use crate::lease::lanes::Renewals;
+use crate::watch::hub::slot::Hubs;
 use crate::{Error, RpcError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,14 +52,14 @@ pub struct Client {
     pub(crate) response_bytes_max: usize,
     /// The prefix of all keys; see [`Client::namespaced`].
     pub(crate) namespace: Bytes,
-    /// Set when reads must not be older than what was read before; see [`Client::ordered`].
-    pub(crate) order: Option<Arc<Order>>,
+    /// The newest revision that any response has carried, if the client is [`Client::ordered`].
+    pub(crate) order: Option<Arc<AtomicI64>>,
     /// The streams that watches share. A client with another token or user has its own.
     pub(crate) hubs: Arc<Hubs>,
     /// The streams that renewals of leases share.
     pub(crate) renewals: Arc<Renewals>,
     #[cfg(feature = "concurrency")]
-    pub(crate) holdings: Arc<crate::lease::shutdown::Holdings>,
+    pub(crate) holdings: Arc<crate::lease::holdings::Holdings>,
 }
 
 /// A client under construction.

@@ -88,6 +88,7 @@ mod ordering;
 mod pages;
 mod request;
 mod running;
+mod seen;
 mod task;
 mod timer;
 mod txn;

@@ -4,7 +4,7 @@
 //! made by [`Client::ordered`] remembers the newest revision that it has seen, and repeats reads whose answer is older.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 
 use retcd_api::etcdserverpb::ResponseHeader;
 
@@ -13,12 +13,6 @@ use crate::{Client, Error};
 
 /// Rounds over all endpoints before a call gives up; as in etcd's client.
 const ROUNDS_MAX: usize = 5;
-
-/// The newest revision that any answer carried.
-#[derive(Debug, Default)]
-pub(crate) struct Order {
-    newest: AtomicI64,
-}
 
 impl Client {
     /// The same client, whose reads are never older than what it, or a clone of it, has read or written before.
@@ -57,12 +51,12 @@ impl Client {
         let Some(order) = &self.order else {
             return read().await;
         };
-        let known = order.newest.load(Ordering::Acquire);
+        let known = order.load(Ordering::Acquire);
         for _ in 0..ROUNDS_MAX * self.balancer.len() {
             let reply = read().await?;
             let revision = header(&reply).map_or(0, |header| header.revision);
             if revision >= known {
-                order.newest.fetch_max(revision, Ordering::AcqRel);
+                order.fetch_max(revision, Ordering::AcqRel);
                 return Ok(reply);
             }
             tokio::time::sleep(jittered(BACKOFF)).await;
@@ -73,7 +67,7 @@ impl Client {
     /// Records the revision of a write: later reads must not be older.
     pub(crate) fn record_write(&self, header: Option<&ResponseHeader>) {
         if let (Some(order), Some(header)) = (&self.order, header) {
-            order.newest.fetch_max(header.revision, Ordering::AcqRel);
+            order.fetch_max(header.revision, Ordering::AcqRel);
         }
     }
 }

@@ -20,9 +20,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::queue_requests::{self, Found, Place, key_of};
 use super::requests::Requests;
+use crate::lease::holdings::PendingWork;
 use crate::lease::liveness::Liveness;
 use crate::lease::renewed::RenewedLease;
-use crate::lease::shutdown::PendingWork;
 use crate::locking::lock;
 use crate::{Client, Error, Get, Watch};
 

@@ -20,7 +20,7 @@
 //!   with it whatever the request has done or may still do.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,6 +37,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::concurrency::{Session, next_event};
+use crate::locking::lock;
 use crate::{
     Client, Condition, Delete, Error, Get, IntoBytes, Put, RpcError, Ttl, Txn, Watch, key,
     namespace,
@@ -344,7 +345,7 @@ enum Found {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, HashMap<Bytes, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.entries)
     }
 
     fn cached(&self, name: &Bytes) -> Found {
@@ -378,7 +379,7 @@ impl Shared {
     }
 
     fn last_session(&self) -> MutexGuard<'_, Session> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.session)
     }
 
     fn leasing_key(&self, name: &[u8]) -> Bytes {

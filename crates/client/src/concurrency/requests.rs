@@ -1,7 +1,7 @@
 //! Sends the requests of a recipe. Its transactions are safe to run twice, so one that stays
 //! unanswered is sent again instead of waiting for a member that hangs.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use retcd_api::etcdserverpb::{
 
 use super::queue_requests::Connection;
 use crate::lease::liveness::Liveness;
+use crate::locking::lock;
 use crate::{Client, Error, Watch};
 
 /// How long the first attempt may take. The limit doubles each time, so a slow cluster still
@@ -67,7 +68,7 @@ impl Requests {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

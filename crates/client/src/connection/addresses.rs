@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use retcd_api::resolver::{self, Patience};
@@ -13,6 +13,8 @@ use retcd_api::tcp;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+
+use crate::locking::lock;
 
 /// More connections than this add no redundancy: clusters have at most seven voters.
 const CONNECTIONS_MAX: usize = 8;
@@ -86,7 +88,7 @@ impl Addresses {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::lanes::{Renewal, STREAMS};
 use crate::attempts::{Attempt, Retry};
 use crate::connection::responses::Responses;
 use crate::error::Failure;
 use crate::identity::is_about_token;
+use crate::locking::lock;
 use crate::{Client, Error, RpcError};
 
-/// Streams for each kind of client.
-const STREAMS: usize = 4;
 /// A stream without requests closes after this time.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The interval at which late renewals are repeated. The first request stays open, so a distant
@@ -33,22 +33,6 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 /// Renewals fail when no member has responded for this long.
 const STALLED_MAX: Duration = Duration::from_secs(5);
-
-/// The streams of a client: some that end when the leader is lost, and some that do not.
-#[derive(Debug, Default)]
-pub(crate) struct Renewals {
-    with_leader: [Mutex<Option<mpsc::UnboundedSender<Renewal>>>; STREAMS],
-    without_leader: [Mutex<Option<mpsc::UnboundedSender<Renewal>>>; STREAMS],
-    /// Signals that a stream has broken.
-    pub(crate) breaks: watch::Sender<()>,
-}
-
-/// A request, and who waits for its answer.
-#[derive(Debug)]
-struct Renewal {
-    id: i64,
-    answer: oneshot::Sender<Result<LeaseKeepAliveResponse, Error>>,
-}
 
 impl Client {
     /// Renews a lease over a stream that all leases of this client share, and returns the answer as it is: the time to
@@ -81,7 +65,7 @@ impl Client {
         let streams =
             if self.needs_leader { &streams.with_leader } else { &streams.without_leader };
         let stream = &streams[usize::from(id.to_le_bytes()[0]) % STREAMS];
-        let mut stream = stream.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stream = lock(stream);
         let unsent = match &*stream {
             Some(requests) => requests.send(Renewal { id, answer }).err().map(|unsent| unsent.0),
             None => Some(Renewal { id, answer }),

@@ -1,6 +1,6 @@
 //! The lease of a session, and the task that renews it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,10 +10,11 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use super::holdings::Held;
 use super::liveness::Liveness;
-use super::shutdown::Held;
-use crate::history::Seen;
 use crate::identity::is_about_token;
+use crate::locking::lock;
+use crate::seen::Seen;
 use crate::{Client, Error, KeepAlive, ResponseHeader, namespace};
 
 /// A renewal starts at least this long before the lease may expire: the longest time for two
@@ -121,7 +122,7 @@ impl RenewedLease {
 
 impl NewestWrite {
     fn lock(&self) -> MutexGuard<'_, (Seen, Bytes)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Whether the cluster that sent `header` lacks the write, or has been restored since the

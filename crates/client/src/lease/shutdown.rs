@@ -1,46 +1,17 @@
-//! [`Client::shutdown`], and the list of what it releases.
+//! [`Client::shutdown`], and releases that end with the lease's TTL.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::Instant;
+use tokio::task::JoinSet;
 
+use super::holdings::Held;
 use super::liveness::Liveness;
-use crate::connection::http2::CustomMetadata;
-use crate::identity::Identity;
 use crate::timer::within;
-use crate::{Client, Code, Error, RpcError};
+use crate::{Client, Error, RpcError};
 
 /// The limit of a shutdown if the client has no timeout.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an ended session stays listed after its TTL. An election extends all leases.
-const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
-
-/// The sessions and the pending work of a client and of all clients that derive from it.
-#[derive(Debug, Default)]
-pub(crate) struct Holdings {
-    /// The sessions whose leases may exist, by their number.
-    sessions: Mutex<(u64, HashMap<u64, Held>)>,
-    is_shut_down: AtomicBool,
-    /// Has a receiver for each background task that must finish before the program exits.
-    pending: watch::Sender<()>,
-}
-
-pub(crate) type PendingWork = watch::Receiver<()>;
-
-/// A session without its client, which would keep the connections open.
-#[derive(Debug, Clone)]
-pub(crate) struct Held {
-    pub(crate) lease: i64,
-    pub(crate) liveness: Liveness,
-    pub(crate) renewing: AbortHandle,
-    pub(crate) identity: Arc<Identity>,
-    pub(crate) metadata: CustomMetadata,
-}
 
 impl Client {
     /// Releases the locks, leaderships and registrations of this client, its clones and the clients
@@ -110,46 +81,5 @@ impl Client {
             Ok(_) | Err(Error::Rpc(RpcError::LeaseNotFound)) => Ok(()),
             Err(error) => Err(error),
         }
-    }
-}
-
-impl Holdings {
-    /// Lists a session and returns its number. After a shutdown the session ends at once.
-    pub(crate) fn add(&self, held: Held) -> u64 {
-        let (last, sessions) = &mut *self.lock();
-        if self.is_shut_down.load(Ordering::SeqCst) {
-            held.renewing.abort();
-        }
-        if sessions.len() == sessions.capacity() {
-            let now = Instant::now();
-            sessions.retain(|_, Held { liveness, .. }| {
-                !liveness.is_done() || now < liveness.certain_until() + EXPIRY_MARGIN
-            });
-            sessions.reserve(sessions.len());
-        }
-        *last += 1;
-        sessions.insert(*last, held);
-        *last
-    }
-
-    pub(crate) fn remove(&self, number: u64) {
-        self.lock().1.remove(&number);
-    }
-
-    /// A shutdown waits until the result is dropped.
-    pub(crate) fn pending_work(&self) -> PendingWork {
-        self.pending.subscribe()
-    }
-
-    pub(crate) fn check_running(&self) -> Result<(), Error> {
-        if self.is_shut_down.load(Ordering::SeqCst) {
-            let text = "the client is shut down";
-            return Err(Error::Rpc(RpcError::other(Code::FailedPrecondition, text)));
-        }
-        Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (u64, HashMap<u64, Held>)> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

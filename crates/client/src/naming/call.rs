@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tower_service::Service;
 
 use super::pool::Picker;
 use crate::connection::http2::timeout_value;
+use crate::locking::lock;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -134,10 +135,6 @@ impl Recording {
         (self.attempt, self.is_polled) = (self.attempt + 1, false);
         self.data.is_some() && self.attempt <= ATTEMPTS_MAX
     }
-}
-
-fn lock(recording: &Mutex<Recording>) -> MutexGuard<'_, Recording> {
-    recording.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The body of one attempt: the recorded data, and then the rest of the request.

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -21,6 +21,7 @@ use super::Policy;
 use super::connection::Connection;
 use crate::backoff::exponential;
 use crate::connection::dial::Dialer;
+use crate::locking::lock;
 use crate::task::Task;
 
 /// The longest pause before an endpoint is dialed again.
@@ -269,10 +270,6 @@ fn publish(links: &Links, publisher: &watch::Sender<Ready>) {
         ready.failure = None;
     }
     publisher.send_replace(ready);
-}
-
-fn lock(links: &Links) -> std::sync::MutexGuard<'_, BTreeMap<String, Link>> {
-    links.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 // ---- pick first: one endpoint is connected to ----

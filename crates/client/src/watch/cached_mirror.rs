@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::future::poll_fn;
 use std::ops::Bound;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::history::Seen;
+use crate::locking::lock;
+use crate::seen::Seen;
 use crate::task::Task;
 use crate::watch::hub::Slot;
 use crate::{Client, Error, IntoBytes, Mirror, ResponseHeader, Watch};
@@ -269,7 +270,7 @@ impl Shared {
         let (client, prefix, questions) =
             (self.client.clone(), self.prefix.clone(), self.questions.clone());
         let follower = Follower { client, prefix, shared: Arc::downgrade(self), questions };
-        let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut task = lock(&self.task);
         *task = Some(Task::spawn(follower.run()));
         drop(task);
         self.lock()
@@ -280,7 +281,7 @@ impl Shared {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Applies events, except those that the keys show already.

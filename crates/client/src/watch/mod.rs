@@ -11,5 +11,6 @@ pub(crate) mod cached_mirror;
 pub(crate) mod hub;
 mod leader;
 pub(crate) mod mirror;
+mod start;
 pub(crate) mod subscription;
 pub(crate) mod watcher;

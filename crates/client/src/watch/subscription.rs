@@ -13,18 +13,19 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 use retcd_api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 
-use crate::history::Seen;
+use crate::seen::Seen;
 use crate::watch::hub::{Command, Slot, Taken};
-use crate::watch::watcher::Start;
+use crate::watch::start::Start;
 use crate::{Client, Error, namespace};
 
 /// A single watch, which resumes after a lost connection without missing or repeating events. Ends when it is dropped.
 ///
 /// - **Revisions.** The events of a revision arrive together, also if the server has split them
 ///   into fragments.
-/// - **Quiet watches.** The client requests progress every 3 s, so a watch without events resumes
-///   from a recent revision and survives compactions. The member must run retcd, or etcd 3.4.31,
-///   3.5.13 or later. With an older one, `CachedMirror::reached` may read all keys again.
+/// - **Quiet watches.** The client requests progress every 3 s, or less often from an overloaded
+///   member, so a watch without events resumes from a recent revision and survives compactions.
+///   The member must run retcd, or etcd 3.4.31, 3.5.13 or later. With an older one,
+///   `CachedMirror::reached` may read all keys again.
 /// - **Slow readers.** All subscriptions of a client share one stream. When 64 responses wait for
 ///   a reader, its watch is canceled at the server, and resumed once they are read. Other watches
 ///   are not affected.

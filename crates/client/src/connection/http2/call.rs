@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use super::state::{Activity, Opened, State};
 use crate::connection::end::End;
 use crate::connection::io::Io;
 use crate::error::Failure;
+use crate::locking::lock;
 
 /// An open connection. It closes once this is dropped and the last call has ended.
 #[derive(Debug)]
@@ -30,7 +31,7 @@ impl Connection {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Waits until the server has sent its settings.

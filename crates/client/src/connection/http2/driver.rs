@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::time::{Instant, Sleep};
 use super::state::State;
 use crate::connection::end::End;
 use crate::connection::io::Io;
+use crate::locking::lock;
 
 /// Room for several frames.
 const INPUT_BYTES: usize = 64 << 10;
@@ -179,8 +180,4 @@ impl Drop for Driver {
     fn drop(&mut self) {
         self.end(End::new("the runtime of the connection has ended"));
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -15,38 +15,63 @@
 //! The task runs on the tokio runtime of the first watch. If that runtime ends, all watches are
 //! paused in the same way, and each reader resumes its watch on its own runtime.
 
-mod slot;
+pub(crate) mod slot;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::WatchResponse;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use self::slot::Commands;
 pub(crate) use self::slot::{Command, Slot, Taken};
+use self::slot::{Commands, Hubs, runtime_has_ended};
 use crate::error::parse_status;
-use crate::watch::watcher::{Report, Start};
+use crate::locking::lock;
+use crate::watch::start::Start;
+use crate::watch::watcher::Report;
 use crate::{Client, Error, Watcher};
 
 /// The least time between progress requests, per watch: each notification goes to all watches.
 const PROGRESS_SPACING: Duration = Duration::from_micros(100);
 
-/// The streams of a client: one for watches that end when the leader is lost, and one for those that do not.
-#[derive(Debug, Default)]
-pub(crate) struct Hubs {
-    with_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
-    without_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
+impl Slot {
+    /// Starts the watch on the client's shared stream.
+    pub(crate) fn start(self: &Arc<Self>, client: &Client, start: Start) {
+        let commands = client.hubs.commands(client, None);
+        let mut state = self.lock();
+        if commands.is_closed() {
+            drop(state);
+            return self.end(runtime_has_ended());
+        }
+        state.commands = Some(commands);
+        state.send(Command::Create(start, self.clone()));
+    }
+
+    /// Moves an orphaned watch whose queue is empty to a task on the reader's runtime.
+    pub(crate) fn resume_if_orphaned(self: &Arc<Self>, client: &Client) {
+        let mut state = self.lock();
+        if !state.is_orphaned || !state.answers.is_empty() {
+            return;
+        }
+        state.is_orphaned = false;
+        let Some(start) = state.resume.take() else { return };
+        drop(state);
+        match Handle::try_current() {
+            Ok(_) => self.start(client, *start),
+            Err(_) => self.end(runtime_has_ended()),
+        }
+    }
 }
 
 impl Hubs {
     /// The queue of the task, which is started if there is none but `retired`.
     fn commands(&self, client: &Client, retired: Option<&Commands>) -> Commands {
         let hub = if client.needs_leader { &self.with_leader } else { &self.without_leader };
-        let mut hub = hub.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hub = lock(hub);
         let running = hub.as_ref().and_then(mpsc::WeakUnboundedSender::upgrade);
         let running = running.filter(|it| retired.is_none_or(|retired| !retired.same_channel(it)));
         if let Some(commands) = running.filter(|commands| !commands.is_closed()) {

@@ -1,16 +1,17 @@
-//! The queue between a watch on a shared stream and its reader.
+//! The queue between a watch on a shared stream and its reader, and the commands to the
+//! stream's task.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use retcd_api::etcdserverpb::WatchResponse;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, error::SendError};
 
-use crate::watch::watcher::Start;
-use crate::{Client, Error, is_progress_notify};
+use crate::locking::lock;
+use crate::watch::start::Start;
+use crate::{Error, is_progress_notify};
 
 /// Answers that wait for the reader of one watch.
 const ANSWERS_MAX: usize = 64;
@@ -18,6 +19,13 @@ const ANSWERS_MAX: usize = 64;
 const EVENTS_MAX: usize = 8192;
 
 pub(super) type Commands = mpsc::UnboundedSender<Command>;
+
+/// The streams of a client: one for watches that end when the leader is lost, and one for those that do not.
+#[derive(Debug, Default)]
+pub(crate) struct Hubs {
+    pub(super) with_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
+    pub(super) without_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
+}
 
 #[derive(Debug)]
 pub(crate) enum Command {
@@ -59,7 +67,7 @@ pub(super) struct State {
     /// The request that resumes the watch, if it was cancelled because the queue was full.
     pub(super) resume: Option<Box<Start>>,
     /// Whether the task has ended, so that `resume` needs another one.
-    is_orphaned: bool,
+    pub(super) is_orphaned: bool,
     /// See [`Watcher::lacks_progress`](crate::Watcher::lacks_progress).
     pub(super) lacks_progress: bool,
     /// The revision at which the server began to watch; 0 until it has confirmed the watch.
@@ -77,18 +85,6 @@ pub(crate) enum Taken {
 }
 
 impl Slot {
-    /// Starts the watch on the client's shared stream.
-    pub(crate) fn start(self: &Arc<Self>, client: &Client, start: Start) {
-        let commands = client.hubs.commands(client, None);
-        let mut state = self.lock();
-        if commands.is_closed() {
-            drop(state);
-            return self.end(runtime_has_ended());
-        }
-        state.commands = Some(commands);
-        state.send(Command::Create(start, self.clone()));
-    }
-
     pub(crate) fn send(&self, command: Command) {
         self.lock().send(command);
     }
@@ -99,23 +95,8 @@ impl Slot {
         state.commands = None;
     }
 
-    /// Moves an orphaned watch whose queue is empty to a task on the reader's runtime.
-    pub(crate) fn resume_if_orphaned(self: &Arc<Self>, client: &Client) {
-        let mut state = self.lock();
-        if !state.is_orphaned || !state.answers.is_empty() {
-            return;
-        }
-        state.is_orphaned = false;
-        let Some(start) = state.resume.take() else { return };
-        drop(state);
-        match Handle::try_current() {
-            Ok(_) => self.start(client, *start),
-            Err(_) => self.end(runtime_has_ended()),
-        }
-    }
-
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Adds an answer. `true` when the queue is full now.
@@ -181,7 +162,7 @@ impl Slot {
     }
 }
 
-fn runtime_has_ended() -> Error {
+pub(super) fn runtime_has_ended() -> Error {
     Error::ConnectionLost("the runtime of the watch has ended".into())
 }
 

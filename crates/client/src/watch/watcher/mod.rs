@@ -41,9 +41,10 @@ use crate::backoff::exponential;
 use crate::connection::WATCH;
 use crate::connection::responses::Responses;
 use crate::error::Failure;
-use crate::history::Seen;
 use crate::identity::TOKEN_SPREAD;
+use crate::seen::Seen;
 use crate::task::Task;
+use crate::watch::start::Start;
 use crate::{Client, Error, namespace};
 
 /// The longest pause before a broken stream is opened again.
@@ -97,14 +98,6 @@ struct Opening {
     /// The last watch that is created with the stream.
     last_id: i64,
     task: Task<Result<(Replies, Progress), Error>>,
-}
-
-/// Where a watch starts or resumes.
-#[derive(Debug, Default)]
-pub(crate) struct Start {
-    pub(crate) request: WatchCreateRequest,
-    /// The history that the start revision belongs to.
-    pub(crate) seen: Seen,
 }
 
 #[derive(Debug)]
