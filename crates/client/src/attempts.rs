@@ -368,8 +368,7 @@ impl Client {
                     return Err(outage.failure.into());
                 }
                 progress.last_attempt = Some(outage.failure);
-                let fails_fast =
-                    self.balancer.settings.fails_fast && !self.balancer.has_connected();
+                let fails_fast = self.balancer.settings.fails_fast && !self.has_connected();
                 if is_over && !outage.is_pending || fails_fast && outage.is_permanent {
                     return Err(progress.deadline_exceeded());
                 }
@@ -397,7 +396,7 @@ impl Client {
 
     /// How long a call looks for an endpoint that can be reached; `None` for as long as its own time lasts.
     fn unconnected_max(&self) -> Option<Duration> {
-        let is_first = self.timeout.is_none() && !self.balancer.has_connected();
+        let is_first = self.timeout.is_none() && !self.has_connected();
         self.reach_timeout.or(if is_first { Some(self.connect_timeout) } else { None })
     }
 

@@ -26,7 +26,7 @@ impl Client {
 
     /// Whether a call of this client, or of a clone, has ever reached a server and come to an end. For a stream its start counts.
     pub fn has_connected(&self) -> bool {
-        self.balancer.has_connected()
+        self.balancer.has_connected.get().is_some()
     }
 
     /// Sends requests to these endpoints from now on, also those of all clones. Connections to endpoints that stay are

@@ -211,6 +211,12 @@ impl Lane {
         if self.since.elapsed() >= STALLED_MAX {
             return self.fail(&stalled());
         }
+        // Every member has the renewals, and none is healthy. More would only add to the backlog.
+        let balancer = &self.client.balancer;
+        if self.racing.len() >= balancer.len() && !balancer.slots.has_healthy() {
+            self.next_repeat = Instant::now() + REPEAT_AFTER;
+            return;
+        }
         tracing::debug!(leases = self.waiting.len(), "repeating late lease renewals");
         self.position += 1;
         self.race();

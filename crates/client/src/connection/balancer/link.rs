@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 
 use tokio::time::{Instant, sleep};
 
-use super::monitor::{FAILOVER_TICK, Monitor};
+use super::monitor::Monitor;
 use super::probe::Health;
-use super::replacement;
+use super::replacement::{self, POLL_PAUSE, member_of};
 use super::slot::{Link, Slot};
 use super::slots::Slots;
 use super::source::Connected;
@@ -48,17 +48,17 @@ impl LinkOwner {
             () = self.follow_lookups() => return,
             outcome = Box::pin(slot.source.connect(None)) => outcome,
         };
-        self.resize();
+        let Some(slots) = self.slots.upgrade() else { return };
+        slots.resize(&slot.source);
         match outcome {
             Ok(connected) => {
                 tracing::debug!(endpoint, "connected");
                 // A restarted member may still be catching up.
-                let is_trusted =
-                    is_first || self.slots.upgrade().is_some_and(|it| it.read().len() == 1);
-                let health =
-                    if is_trusted { Health::Healthy } else { Health::Late(Instant::now()) };
+                let is_fit = is_first || slots.read().len() == 1;
+                let health = if is_fit { Health::Healthy } else { Health::Late(Instant::now()) };
                 slot.set_connection(connected.connection.clone(), health);
-                self.notify();
+                slots.changes.send_replace(());
+                drop(slots);
                 self.monitor(connected).await;
             }
             Err(error) if slot.record_dial_failure(error.clone()) => {
@@ -71,28 +71,26 @@ impl LinkOwner {
     /// Boxed, because it spawns futures of its own type.
     fn monitor(self, connected: Connected) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(async move {
-            let (slot, slots) = (&self.slot, &self.slots);
             let Connected { connection, claim, .. } = &connected;
-            let monitor = Monitor { slot, connection, claim, slots };
-            let find =
-                || async { tokio::join!(self.dial_others(connection), self.replace(connection)) };
+            let monitor = Monitor { slot: &self.slot, connection, claim, slots: &self.slots, dial };
+            let lookups = self.slot.source.addresses.refresh_forever();
             tokio::select! {
-                () = monitor.run(find) => {}
+                () = monitor.run(|| self.replace(connection)) => {}
                 () = self.follow_lookups() => {}
-                () = self.slot.source.addresses.refresh_forever() => {}
+                _ = async { tokio::join!(lookups, self.learn_member(connection)) } => {}
             }
         })
     }
 
-    /// Dials the idle slots whenever calls could move there.
-    async fn dial_others(&self, connection: &Connection) {
-        loop {
-            let has_calls = connection.take_activity(u32::MAX).can_fail_over;
-            if let Some(slots) = self.slots.upgrade().filter(|_| has_calls) {
-                slots.without(&self.slot).iter().for_each(|other| _ = dial(&slots, other));
+    /// Several addresses may lead to the same member, which cannot be asked once it hangs.
+    async fn learn_member(&self, connection: &Arc<Connection>) -> Option<()> {
+        while self.slots.upgrade()?.read().len() > 1 {
+            sleep(POLL_PAUSE).await;
+            if self.slot.healthy_connection().is_some() {
+                return connection.member.set(member_of(connection).await?).ok();
             }
-            sleep(FAILOVER_TICK).await;
         }
+        None
     }
 
     /// Gives this slot's place in the list to another connection that reaches a healthy member.
@@ -105,8 +103,11 @@ impl LinkOwner {
             })
         };
         let (source, turn) = (&self.slot.source, self.slots.upgrade()?.replacement_turn.clone());
-        let others = self.slots.upgrade()?.without(&self.slot);
-        let is_sole = !others.iter().any(|other| matches!(other.link(), Link::Ready(..)));
+        let member = connection.member.get();
+        let is_sole = self.slots.upgrade()?.without(&self.slot).iter().all(|it| match it.link() {
+            Link::Ready(other, _) => member.is_some() && member == other.member.get(),
+            Link::Idle | Link::Dialing { .. } => member.is_some(),
+        });
         let found = replacement::find(source, connection, &turn, is_sole, &is_needed);
         let connected = Box::pin(found).await;
         tracing::info!(endpoint = source.name, "another connection has reached a healthy member");
@@ -124,23 +125,11 @@ impl LinkOwner {
     /// Gives the endpoint a slot for each address. Returns if this slot is removed while it dials.
     async fn follow_lookups(&self) {
         let mut wanted = self.slot.source.addresses.wanted();
-        while wanted.changed().await.is_ok() {
-            if !self.resize() && matches!(self.slot.link(), Link::Dialing { .. }) {
+        while let (Ok(()), Some(slots)) = (wanted.changed().await, self.slots.upgrade()) {
+            slots.resize(&self.slot.source);
+            if !slots.contains(&self.slot) && matches!(self.slot.link(), Link::Dialing { .. }) {
                 return;
             }
-        }
-    }
-
-    /// Returns whether this slot is still listed.
-    fn resize(&self) -> bool {
-        let Some(slots) = self.slots.upgrade() else { return false };
-        slots.resize(&self.slot.source);
-        slots.contains(&self.slot)
-    }
-
-    fn notify(&self) {
-        if let Some(slots) = self.slots.upgrade() {
-            slots.changes.send_replace(());
         }
     }
 }
@@ -148,6 +137,8 @@ impl LinkOwner {
 impl Drop for LinkOwner {
     fn drop(&mut self) {
         self.slot.set_idle();
-        self.notify();
+        if let Some(slots) = self.slots.upgrade() {
+            slots.changes.send_replace(());
+        }
     }
 }

@@ -165,10 +165,6 @@ impl Balancer {
         self.sources().iter().map(|source| source.name.clone()).collect()
     }
 
-    pub(crate) fn has_connected(&self) -> bool {
-        self.has_connected.get().is_some()
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.slots.read().len()
     }
@@ -226,8 +222,7 @@ impl Balancer {
                 wake_ups.push(since + ELECTION_WAIT);
             }
             Some((_, position, connection)) => {
-                let slot = list[position].clone();
-                let (has_fallback, is_healthy) = (false, false);
+                let (slot, has_fallback, is_healthy) = (list[position].clone(), false, false);
                 return Pick::Route(Route { slot, connection, position, has_fallback, is_healthy });
             }
             None => {}

@@ -17,18 +17,22 @@ use tokio::time::{Instant, sleep, timeout};
 use super::probe::{Health, Probe, identify};
 use super::slot::{Link, Slot};
 use super::slots::Slots;
-use crate::backoff::exponential;
+use crate::backoff::jittered;
 use crate::connection::addresses::Claim;
 use crate::connection::http2::{Connection, Failover};
 
 /// A call is slow when it stays unanswered for one whole tick.
 const TICK: Duration = Duration::from_millis(250);
-/// The interval of probes for watches, long calls and unhealthy endpoints.
+/// The usual interval of probes for watches and long calls.
 const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL_MAX: Duration = Duration::from_secs(16);
+/// A crowd must not keep a member busy with probes. So the interval tends to this multiple of the
+/// member's queueing delay: the time that a probe has taken more than the quickest recent one.
+const DELAY_FACTOR: u32 = 50;
 /// A probe is late after this time plus twice the duration of the last timely one.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// The interval at which an unhealthy endpoint looks for a healthy one.
-pub(super) const FAILOVER_TICK: Duration = Duration::from_millis(100);
+const FAILOVER_TICK: Duration = Duration::from_millis(100);
 /// A connection that receives this much within [`PATIENCE`] may only be congested. Responses that
 /// have started then stay on it.
 const BUSY_BYTES: u64 = 16 << 10;
@@ -43,55 +47,66 @@ pub(super) struct Monitor<'a> {
     pub(super) connection: &'a Arc<Connection>,
     pub(super) claim: &'a Claim,
     pub(super) slots: &'a Weak<Slots>,
+    /// Starts to dial a slot if it is idle.
+    pub(super) dial: fn(&Arc<Slots>, &Arc<Slot>) -> Option<Instant>,
 }
 
 impl Monitor<'_> {
     /// Runs until the connection accepts no more calls, or is no longer needed. While it is
-    /// unhealthy, a future of `find_alternatives` runs too.
-    pub(super) async fn run<F: Future>(&self, find_alternatives: impl Fn() -> F) {
+    /// unhealthy, a future of `find_replacement` runs too.
+    pub(super) async fn run<F: Future>(&self, find_replacement: impl Fn() -> F) {
         tokio::select! {
             reason = self.connection.closed() => {
                 tracing::info!(endpoint = self.slot.source.name, reason, "connection closed");
                 // A draining connection is not monitored, so its watches must leave.
                 self.connection.fail_over(|failover, _, _| failover == Failover::Watch);
             }
-            () = self.until_removed() => {}
-            () = self.probe_until_outdated(find_alternatives) => {}
+            _ = self.until_removed() => {}
+            () = self.probe_until_outdated(find_replacement) => {}
         }
     }
 
     /// Waits until the slot has left the list, and its last call has ended.
-    async fn until_removed(&self) {
-        let Some(mut changes) = self.slots.upgrade().map(|it| it.changes.subscribe()) else {
-            return;
-        };
-        while self.slots.upgrade().is_some_and(|slots| slots.contains(self.slot)) {
+    async fn until_removed(&self) -> Option<()> {
+        let mut changes = self.slots.upgrade()?.changes.subscribe();
+        while self.slots.upgrade()?.contains(self.slot) {
             let _ = changes.changed().await;
         }
         while self.connection.has_calls() {
             sleep(INTERVAL).await;
         }
+        Some(())
     }
 
-    async fn probe_until_outdated<F: Future>(&self, find_alternatives: impl Fn() -> F) {
+    async fn probe_until_outdated<F: Future>(&self, find_replacement: impl Fn() -> F) {
         let mut probe = Probe::new(self.connection);
-        let (mut patience, mut newest_slow) = (PATIENCE, 0);
-        // The first stream ID after a recovery or an election, until the next probe has passed.
-        let mut recovered_at = None;
-        let mut term = None;
+        let (mut patience, mut interval, mut quickest) = (PATIENCE, INTERVAL, TICK);
+        // `recovered_at`: the first stream ID after a recovery or election, until a probe passes.
+        let (mut recovered_at, mut term, mut newest_slow) = (None, None, 0);
         loop {
-            if let (None, Link::Ready(_, Health::Healthy)) = (recovered_at, self.slot.link()) {
+            // A recovered member has a backlog, so the next probe waits unless something needs it.
+            let is_resting = !self.slot.source.rest().is_zero();
+            let is_urgent = recovered_at
+                .is_some_and(|end| is_resting || self.connection.take_activity(end).has_proposals);
+            // Only a quick probe restores the usual patience.
+            let was_slow = recovered_at.is_some() || patience >= 2 * PATIENCE;
+            if !is_urgent && self.slot.healthy_connection().is_some() {
                 tokio::select! {
-                    () = self.until_due(&mut newest_slow) => {}
+                    () = self.until_due(interval, &mut newest_slow, was_slow) => {}
                     () = self.slot.probe_request.notified() => {}
                 }
             }
             let (started, received) = (Instant::now(), self.connection.received_bytes());
-            let mut recovery = Box::pin(self.until_healthy(&mut probe));
+            let mut recovery = Box::pin(async {
+                self.slot.confirm(probe.until_healthy(|health| self.set_health(health)).await);
+            });
             if timeout(patience, &mut recovery).await.is_ok() {
                 patience = (PATIENCE + 2 * started.elapsed()).min(INTERVAL);
+                quickest = (quickest * 9 / 8).min(started.elapsed()).min(TICK);
+                let wanted = DELAY_FACTOR * started.elapsed().saturating_sub(quickest);
+                interval = wanted.clamp(interval / 2, 2 * interval).clamp(INTERVAL, INTERVAL_MAX);
                 if started.elapsed() < TICK {
-                    self.slot.source.mark(false);
+                    self.slot.source.set_slow(false);
                 }
                 // etcd drops proposals during an election, and reports that only after 7 s.
                 let next_id = self.connection.next_id();
@@ -116,14 +131,15 @@ impl Monitor<'_> {
             tracing::warn!(endpoint = self.slot.source.name, reason, "endpoint is unhealthy");
             tokio::select! {
                 () = recovery => {}
-                _ = async { tokio::join!(self.fail_over_forever(received), find_alternatives()) } => {}
+                _ = async { tokio::join!(self.fail_over_forever(received), find_replacement()) } => {}
                 () = self.until_outdated() => return self.connection.fail_over(|_, _, _| true),
             }
             tracing::info!(endpoint = self.slot.source.name, "endpoint is healthy again");
             recovered_at = recovered_at.is_none().then(|| self.connection.next_id());
-            // A member that is merely distant gets more time, until a probe is quick again.
+            // A member that is merely distant or busy gets more time.
             if recovered_at.is_none() {
                 patience = (2 * patience).min(INTERVAL);
+                interval = (2 * interval).min(INTERVAL_MAX);
             }
         }
     }
@@ -137,9 +153,9 @@ impl Monitor<'_> {
         Some(known.replace(term).or(first)? != term)
     }
 
-    /// Waits until the calls on the connection give a reason to probe.
-    async fn until_due(&self, newest_slow: &mut u32) {
-        let due = Instant::now() + INTERVAL;
+    /// Waits until the calls on the connection, or a slow last probe, give a reason to probe.
+    async fn until_due(&self, interval: Duration, newest_slow: &mut u32, was_slow: bool) {
+        let due = Instant::now() + jittered(interval);
         sleep(TICK).await;
         loop {
             let next_id = self.connection.next_id();
@@ -151,23 +167,8 @@ impl Monitor<'_> {
             tokio::select! {
                 biased;
                 () = async {}, if is_slow => return,
-                () = tokio::time::sleep_until(due), if is_waiting => return,
+                () = tokio::time::sleep_until(due), if is_waiting || was_slow => return,
                 () = self.connection.opened(next_id) => {}
-            }
-        }
-    }
-
-    /// Probes until the member passes. A late response counts.
-    async fn until_healthy(&self, probe: &mut Probe<'_>) {
-        for failures in 1.. {
-            let (sent, health) = (Instant::now(), probe.send().await);
-            self.set_health(health);
-            if health == Health::Healthy {
-                return self.slot.confirm(sent);
-            }
-            tokio::select! {
-                () = sleep(exponential(failures, INTERVAL)) => {}
-                () = async { sleep(TICK).await; self.slot.probe_request.notified().await } => {}
             }
         }
     }
@@ -190,9 +191,11 @@ impl Monitor<'_> {
                 let is_slow = activity.is_inside_message && last_data.elapsed() < MESSAGE_PAUSE_MAX;
                 self.connection
                     .fail_over(|_, _, has_started| !(has_started && (is_busy || is_slow)));
-            } else {
+            } else if let Some(slots) = self.slots.upgrade() {
                 for other in others {
-                    other.probe_request.notify_one();
+                    (self.dial)(&slots, &other);
+                    // A monitor that is already probing gets no second request.
+                    other.probe_request.notify_waiters();
                 }
             }
             sleep(FAILOVER_TICK).await;

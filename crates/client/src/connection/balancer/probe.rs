@@ -1,6 +1,7 @@
 //! The balancer's own calls: whether a connection's member has a quorum, and which member it is.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_api::error::{Code, RpcError};
@@ -9,14 +10,16 @@ use retcd_api::etcdserverpb::{
     MemberListRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use retcd_api::health::HealthCheckRequest;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
+use crate::backoff::exponential;
 use crate::connection::WATCH;
 use crate::connection::http2::{Connection, Failover, Metadata, Payload, Reading, Request};
 use crate::connection::responses::Responses;
 use crate::error::{Failure, is_unavailable};
 
 const SIZE_MAX: usize = 1 << 20;
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Without a healthy connection, calls prefer the earliest of these.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,8 +56,24 @@ impl<'a> Probe<'a> {
         Probe { connection, is_etcd: false }
     }
 
-    pub(super) async fn send(&mut self) -> Health {
-        let metadata = &Metadata { needs_leader: true, ..Metadata::default() };
+    /// Probes until the member passes, and returns when that probe was sent. A late response counts.
+    pub(super) async fn until_healthy(&mut self, report: impl Fn(Health)) -> Instant {
+        let mut failures = 0;
+        loop {
+            let (sent, health) = (Instant::now(), self.send(true).await);
+            report(health);
+            if health == Health::Healthy {
+                return sent;
+            }
+            failures += 1;
+            // The polls of a crowd would delay an election, so this call waits at the member for a
+            // leader. Its reply proves nothing, because etcd 3.4 sends it at once.
+            tokio::join!(self.send(false), sleep(exponential(failures, PAUSE_MAX)));
+        }
+    }
+
+    async fn send(&mut self, needs_leader: bool) -> Health {
+        let metadata = &Metadata { needs_leader, ..Metadata::default() };
         loop {
             let outcome = if self.is_etcd {
                 // etcd checks the user after the read index, so a refusal proves as much as a list.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::probe::{Health, Probe, identify};
+use super::probe::{Probe, identify};
 use super::source::{Connected, SLOW, Source};
 use crate::backoff::jittered;
 use crate::connection::handshake::REPLY_FACTOR;
@@ -22,14 +22,14 @@ use crate::connection::http2::Connection;
 /// then reaches nothing but the same one of three members.
 const PAUSES_MS: [u64; 5] = [200, 300, 450, 650, 1000];
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-const POLL_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// The usual time for an election, from the moment when a member becomes suspect.
 const ELECTION: Duration = Duration::from_secs(1);
 /// How long a connected candidate may take to pass a probe: the longest time for two elections.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Returns the first connection that passes a probe. `is_sole`: the client has no other connection.
-/// Several usually reach several members, so dials are then rare.
+/// Returns the first connection that passes a probe. `is_sole`: the client has one address, or all
+/// its connections reach this member, which has been healthy. Otherwise dials are rare.
 pub(super) async fn find(
     source: &Source,
     unhealthy: &Arc<Connection>,
@@ -39,7 +39,7 @@ pub(super) async fn find(
 ) -> Connected {
     let search = |delay: Duration, suspect: Option<u64>| async move {
         let mut pauses = PAUSES_MS.into_iter().filter(|_| is_sole).map(Duration::from_millis);
-        sleep(jittered(if is_sole { delay } else { 2 * ELECTION }).max(source.rest())).await;
+        sleep(jittered(delay).max(source.rest())).await;
         loop {
             let _turn = turn.lock().await;
             if !is_needed() {
@@ -51,32 +51,29 @@ pub(super) async fn find(
                 pause = if started.elapsed() > SLOW { PAUSE_MAX } else { pause };
                 // A proxy completes handshakes also for a member that hangs.
                 let limit = pause.min(SLOW) + REPLY_FACTOR * started.elapsed();
+                let mut probe = Probe::new(&connected.connection);
                 if let Ok(member) = timeout(limit, member_of(&connected.connection)).await
                     && (member.is_none() || member != suspect)
-                    && timeout(CANDIDATE_TIMEOUT, until_healthy(&connected)).await.is_ok()
+                    && timeout(CANDIDATE_TIMEOUT, probe.until_healthy(drop)).await.is_ok()
                 {
-                    source.mark(false);
+                    source.set_slow(false);
                     return connected;
                 }
             }
             sleep_until(started + jittered(pause)).await;
         }
     };
+    if !is_sole {
+        return search(2 * ELECTION, None).await;
+    }
     tokio::select! {
         // A member that responds may only be waiting for an election.
         member = member_of(unhealthy) => search(ELECTION, member).await,
         connected = search(POLL_PAUSE, None) => connected,
-        never = async { sleep(SLOW).await; source.mark(true); pending().await } => never,
+        never = async { sleep(SLOW).await; source.set_slow(true); pending().await } => never,
     }
 }
 
-async fn member_of(connection: &Arc<Connection>) -> Option<u64> {
+pub(super) async fn member_of(connection: &Arc<Connection>) -> Option<u64> {
     Some(identify(connection).await.ok()??.member_id)
-}
-
-async fn until_healthy(connected: &Connected) {
-    let mut probe = Probe::new(&connected.connection);
-    while probe.send().await != Health::Healthy {
-        sleep(POLL_PAUSE).await;
-    }
 }

@@ -36,8 +36,8 @@ struct State {
     /// The end of the backoff; `None` until the first dial or connection has ended.
     due: Option<Instant>,
     dial_failure: Option<(Instant, ConnectFailure)>,
-    /// When the last successful probe was sent.
-    confirmed: Option<Instant>,
+    /// When the last successful probe was sent, and how long it took.
+    confirmed: Option<(Instant, Duration)>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -75,13 +75,15 @@ impl Slot {
         lock(&self.state).dial_failure.clone()
     }
 
-    /// Whether the connection is healthy, and has passed a probe that was sent after `time`.
+    /// Whether the connection is healthy, and has passed a probe that was sent after `time` and took
+    /// at most half of the time since. After a pause of all members, the first to reply is no better.
     pub(super) fn is_confirmed_since(&self, time: Instant) -> bool {
-        self.healthy_connection().is_some() && lock(&self.state).confirmed >= Some(time)
+        let is_proof = |(sent, took)| sent >= time && took <= time.elapsed() / 2;
+        self.healthy_connection().is_some() && lock(&self.state).confirmed.is_some_and(is_proof)
     }
 
     pub(super) fn confirm(&self, probe_sent: Instant) {
-        lock(&self.state).confirmed = Some(probe_sent);
+        lock(&self.state).confirmed = Some((probe_sent, probe_sent.elapsed()));
         self.record_served_call();
     }
 

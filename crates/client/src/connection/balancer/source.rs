@@ -62,13 +62,13 @@ impl Source {
         let connection = handshake::connect(&dialer, self.pings).await.map_err(failure)?;
         self.has_connected.store(true, Ordering::Relaxed);
         if started.elapsed() > SLOW {
-            self.mark(true);
+            self.set_slow(true);
         }
         let cluster = dialer.in_time(self.check_cluster(&connection)).await.map_err(failure)?;
         Ok(Connected { connection, claim, _cluster: cluster })
     }
 
-    pub(super) fn mark(&self, is_slow: bool) {
+    pub(super) fn set_slow(&self, is_slow: bool) {
         *lock(&self.rested) = is_slow.then(|| Instant::now() + REST);
     }
 

@@ -25,12 +25,16 @@ enum Behavior {
     Stop(Ending),
     /// Never sends SETTINGS.
     Silent,
-    /// Closes each connection.
+    /// Closes each new connection, and an open one at its next request.
     Close,
     /// Sends SETTINGS after this time.
     Greet(Duration),
     /// Closes each connection at its first request.
     Drop,
+    /// Replies at this time, as a member that is paused until then.
+    Pause(Instant),
+    /// Refuses the calls that need a leader, and holds the others until one is elected at this time.
+    Elect(Instant),
 }
 
 /// The frame that ends a stream.
@@ -114,10 +118,20 @@ impl Members {
         }
         loop {
             let (request, mut respond) = connection.accept().await?.ok()?;
+            if self.at(n).behavior == Behavior::Close {
+                return None;
+            }
             self.at(n).calls.push((request.uri().path().to_owned(), request.headers().clone()));
             let (path, mut behavior) = (request.uri().path(), self.at(n).behavior.clone());
             if path.ends_with("Watch") && behavior == Behavior::Refuse(RpcError::NoLeader) {
                 behavior = Behavior::Serve;
+            }
+            if let Behavior::Pause(end) | Behavior::Elect(end) = behavior {
+                let is_refused = behavior == Behavior::Elect(end)
+                    && request.headers().contains_key("hasleader")
+                    && Instant::now() < end;
+                let held = Behavior::Delay(end.duration_since(Instant::now()));
+                behavior = if is_refused { Behavior::Refuse(RpcError::NoLeader) } else { held };
             }
             if behavior == Behavior::Trickle && !path.ends_with("Range") {
                 behavior = Behavior::Delay(100 * SECOND);
@@ -425,6 +439,94 @@ async fn members_that_are_all_unhealthy_get_no_burst_of_dials() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pause_of_all_members_costs_each_one_probe_and_moves_no_call() {
+    let (members, client) = Members::start(3);
+    reads(&client, 6).await;
+    let first = (client.balancer.next_position() + 1) % 3;
+    for n in 0..3 {
+        // The member with the read is the last to resume.
+        let end = Instant::now() + 4 * SECOND + SECOND / 20 * u32::from(n == first);
+        let mut member = members.at(n);
+        (member.behavior, member.calls) = (Behavior::Pause(end), Vec::new());
+    }
+    let backlog = async {
+        sleep(39 * SECOND / 10).await;
+        assert_eq!(members.counts("Check"), [1; 3]);
+        // Only the connection for a replacement is identified.
+        assert_eq!(members.counts("Watch").iter().sum::<usize>(), 1);
+        (0..3).for_each(|n| members.at(n).behavior = Behavior::Delay(SECOND / 5));
+    };
+    tokio::join!(reads(&client, 1), backlog);
+    assert_eq!(members.counts("Range").iter().sum::<usize>(), 1);
+    assert_eq!(members.counts("Check")[first], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_election_is_awaited_without_polls() {
+    let (members, client) = Members::start(3);
+    reads(&client, 6).await;
+    let end = Instant::now() + 4 * SECOND;
+    (0..3).for_each(|n| members.at(n).behavior = Behavior::Elect(end));
+    assert_eq!(puts(&client, 1).await, 0);
+    sleep(SECOND / 10).await;
+    assert!(client.balancer.slots.list().iter().all(|slot| slot.healthy_connection().is_some()));
+    // The member that gets the dial for a replacement has two connections.
+    assert!(
+        members.counts("Check").iter().all(|count| *count <= 6),
+        "{:?}",
+        members.counts("Check")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_member_is_probed_less_often() {
+    let (members, client) = Members::start(1);
+    reads(&client, 1).await;
+    members.at(0).behavior = Behavior::Delay(1000 * SECOND);
+    let probes_in_a_minute = async |delay| {
+        sleep(SECOND / 10).await;
+        members.at(0).behavior = Behavior::Delay(delay);
+        sleep(60 * SECOND).await;
+        members.at(0).calls.clear();
+        sleep(60 * SECOND).await;
+        members.counts("Check")[0]
+    };
+    let check = async {
+        for (millis, expected) in [(100, 25..33), (450, 4..8), (100, 25..33)] {
+            let probes = probes_in_a_minute(Duration::from_millis(millis)).await;
+            assert!(expected.contains(&probes), "{millis} ms: {probes}");
+        }
+    };
+    let client = client.without_timeout();
+    tokio::join!(client.put(Put::new("k", "v")), check).0.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_member_that_restarts_gets_no_search() {
+    let (members, client) = Members::start(3);
+    reads(&client, 6).await;
+    (0..3).for_each(|n| members.at(n).behavior = Behavior::Close);
+    client.range(Get::key("k")).await.unwrap_err();
+    members.at(0).behavior = Behavior::Refuse(RpcError::NoLeader);
+    members.at(0).dials = 0;
+    let started = Instant::now();
+    while started.elapsed() < 10 * SECOND {
+        client.range(Get::key("k")).await.unwrap_err();
+    }
+    assert_eq!(members.at(0).dials, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_renewals_do_not_pile_up_at_paused_members() {
+    let (members, client) = Members::start(3);
+    reads(&client, 6).await;
+    (0..3).for_each(|n| members.at(n).behavior = Behavior::Delay(100 * SECOND));
+    client.lease_renew(7).await.unwrap_err();
+    let streams = members.counts("LeaseKeepAlive");
+    assert!(!streams.contains(&0) && streams.iter().sum::<usize>() <= 6, "{streams:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replacement_that_was_slow_to_connect_may_be_slow_to_respond() {
     let (members, client) = Members::behind_one_address(&[0, 1]);
     reads(&client, 1).await;
@@ -504,9 +606,27 @@ async fn a_suspicious_client_has_one_other_connection_at_a_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_earlier_stall_or_overload_does_not_delay_the_search() {
+    for (delay, calls, gap) in [(3 * SECOND, 1, SECOND / 2), (SECOND * 9 / 10, 20, 40 * SECOND)] {
+        let target = Arc::new(AtomicUsize::new(0));
+        let chosen = target.clone();
+        let (members, client) =
+            Members::with_endpoints(2, 1, move |_| chosen.load(Ordering::Relaxed));
+        reads(&client, 1).await;
+        members.at(0).behavior = Behavior::Delay(delay);
+        reads(&client, calls).await;
+        members.at(0).behavior = Behavior::Serve;
+        sleep(gap).await;
+        members.at(0).behavior = Behavior::Delay(100 * SECOND);
+        target.store(1, Ordering::Relaxed);
+        assert!(reads(&client, 1).await < 2 * SECOND, "{delay:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn behind_two_addresses_reads_leave_a_member_that_both_have_reached() {
     let dials = AtomicUsize::new(0);
-    let member_at = move |_: &str| usize::from(dials.fetch_add(1, Ordering::Relaxed) >= 2);
+    let member_at = move |_: &str| usize::from(dials.fetch_add(1, Ordering::Relaxed) >= 5);
     let (members, client) = Members::with_endpoints(2, 2, member_at);
     reads(&client, 6).await;
     members.at(0).behavior = Behavior::Delay(100 * SECOND);
@@ -515,15 +635,18 @@ async fn behind_two_addresses_reads_leave_a_member_that_both_have_reached() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_second_address_does_not_slow_the_search_behind_the_first() {
-    let dials = AtomicUsize::new(0);
-    let (members, client) = Members::with_endpoints(3, 2, move |name| match name {
-        "member:0" => usize::from(dials.fetch_add(1, Ordering::Relaxed) >= 4),
-        _ => 2,
-    });
-    members.at(2).behavior = Behavior::Close;
-    reads(&client, 6).await;
-    members.at(0).behavior = Behavior::Delay(100 * SECOND);
-    assert!(reads(&client, 6).await < 4 * SECOND);
+    for earlier_reads in [0, 6] {
+        let dials = AtomicUsize::new(0);
+        let (members, client) = Members::with_endpoints(3, 2, move |name| match name {
+            "member:0" => usize::from(dials.fetch_add(1, Ordering::Relaxed) >= 4),
+            _ => 2,
+        });
+        reads(&client, earlier_reads).await;
+        members.at(2).behavior = Behavior::Close;
+        reads(&client, 6).await;
+        members.at(0).behavior = Behavior::Delay(100 * SECOND);
+        assert!(reads(&client, 6).await < 4 * SECOND);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -20,6 +20,8 @@ use crate::locking::lock;
 #[derive(Debug)]
 pub(crate) struct Connection {
     state: Arc<Mutex<State>>,
+    /// The ID of the server, once the balancer has found it healthy and has asked it.
+    pub(crate) member: OnceLock<u64>,
 }
 
 impl Connection {
@@ -27,7 +29,7 @@ impl Connection {
     pub(crate) fn start(io: Io, is_encrypted: bool, authority: &str, pings: Pings) -> Arc<Self> {
         let state = Arc::new(Mutex::new(State::new(is_encrypted, authority)));
         tokio::spawn(Driver::new(io, state.clone(), pings));
-        Arc::new(Connection { state })
+        Arc::new(Connection { state, member: OnceLock::new() })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -33,6 +33,8 @@ pub(crate) struct Progress {
     pub(crate) wanted: usize,
     /// Whether the newest request was a periodic one.
     is_periodic: bool,
+    /// The connection's next stream ID at the last periodic request.
+    next_id: u32,
 }
 
 impl Progress {
@@ -45,6 +47,7 @@ impl Progress {
             due: Instant::now() + INTERVAL,
             wanted: 0,
             is_periodic: false,
+            next_id: 0,
         };
         // The version must be known before the stream's token can expire.
         if client.has_login() {
@@ -86,13 +89,15 @@ impl Progress {
         true
     }
 
-    /// Ready at each interval, with whether to send a request.
+    /// Ready at each interval, with whether to send a request. There is at most one for each
+    /// probe or other call, so a silent or overloaded member gets fewer.
     pub(crate) fn poll_due(&mut self, context: &mut Context<'_>, client: &Client) -> Poll<bool> {
         self.timer.poll_until(context, self.due).map(|()| {
             self.due = Instant::now() + INTERVAL;
             self.is_periodic = true;
             self.check(client);
-            self.is_reliable()
+            let next_id = self.connection.next_id();
+            self.is_reliable() && std::mem::replace(&mut self.next_id, next_id) < next_id
         })
     }
 
@@ -137,7 +142,21 @@ fn is_reliable(status: Result<StatusResponse, Error>) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_do_not_pile_up_at_a_silent_member() {
+        let client = Client::builder(["member:1"]).build().unwrap();
+        let ((near, _far), pings) = (tokio::io::duplex(1 << 16), client.balancer.settings.pings);
+        let connection = Connection::start(Box::new(near), false, "member:1", pings);
+        let mut progress = Progress::new(connection, &client);
+        progress.is_reliable = Some(true);
+        for is_sent in [true, false, false] {
+            assert_eq!(poll_fn(|context| progress.poll_due(context, &client)).await, is_sent);
+        }
+    }
 
     #[test]
     fn the_progress_of_old_releases_is_not_reliable() {
