@@ -1,5 +1,6 @@
 //! The crowd benchmark: how soon many clients write again after a fault of TLS members with little
-//! CPU. This client and Go's each get a cluster. `testing/system/go/client/crowd` is the Go side.
+//! CPU. This client and Go's each get a cluster, and run at the same time.
+//! `testing/system/go/client/crowd` is the Go side.
 
 use std::collections::HashMap;
 use std::fs;
@@ -13,6 +14,7 @@ use anyhow::{Context, Result, ensure};
 use retcd_client::{Client, Put, Subscription, Tls, Watch};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process};
 use tokio::net::TcpStream;
+use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -27,14 +29,17 @@ const PAUSE: Duration = Duration::from_secs(6);
 const REST: Duration = Duration::from_secs(21);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-#[derive(Debug, Clone, Copy)]
+/// The first endpoint is the leader, unless it is the follower that restarts.
+#[derive(Debug, Clone, Copy, PartialEq)]
 enum Fault {
-    RestartOne,
+    RestartFollower,
+    RestartLeader,
     RestartAll,
     PauseAll,
 }
 
-const FAULTS: [Fault; 3] = [Fault::RestartOne, Fault::RestartAll, Fault::PauseAll];
+const FAULTS: [Fault; 4] =
+    [Fault::RestartFollower, Fault::RestartLeader, Fault::RestartAll, Fault::PauseAll];
 
 /// The median time until all clients have written, and the most dials of one client and address.
 struct Figures {
@@ -42,13 +47,17 @@ struct Figures {
     dials: usize,
 }
 
-pub(crate) async fn run(members: &Path, go_client: &Path) -> Result<()> {
+pub(crate) fn run(members: &Path, go_client: &Path) -> Result<()> {
     println!("Each cell: this client / Go's.\n");
     println!("| fault | endpoints | all have written, s | most dials |\n|---|---|---|---|");
     for endpoints in [1, MEMBERS] {
-        let ours = Box::pin(measure(members, None, endpoints)).await?;
-        let theirs = Box::pin(measure(members, Some(go_client), endpoints)).await?;
-        for ((fault, ours), theirs) in FAULTS.iter().zip(ours).zip(theirs) {
+        let [ours, theirs] = std::thread::scope(|scope| {
+            let start = |client| {
+                scope.spawn(move || Runtime::new()?.block_on(measure(members, client, endpoints)))
+            };
+            [None, Some(go_client)].map(start).map(|side| side.join().expect("a side has panicked"))
+        });
+        for ((fault, ours), theirs) in FAULTS.iter().zip(ours?).zip(theirs?) {
             let times = [ours.time, theirs.time].map(|time| format!("{:.1}", time.as_secs_f64()));
             let (times, dials) = (times.join(" / "), format!("{} / {}", ours.dials, theirs.dials));
             println!("| {fault:?} | {endpoints} | {times} | {dials} |");
@@ -63,7 +72,8 @@ async fn measure(
     endpoints: usize,
 ) -> Result<Vec<Figures>> {
     let (dir, server) = (tempfile::tempdir()?, members.join("etcd"));
-    let groups = (0..MEMBERS).map(CpuGroup::create).collect::<Result<Vec<_>>>()?;
+    let ports = [(); MEMBERS].map(|()| Port::reserve());
+    let groups = ports.iter().map(CpuGroup::create).collect::<Result<Vec<_>>>()?;
     let [cert, key] = ["crt", "key"].map(|name| dir.path().join(name).display().to_string());
     let request =
         "req -x509 -newkey rsa:2048 -nodes -subj /CN=member -addext subjectAltName=IP:127.0.0.1";
@@ -73,7 +83,6 @@ async fn measure(
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
     let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&server); MEMBERS])).await;
-    let ports = [(); MEMBERS].map(|()| Port::reserve());
     for (slot, (group, port)) in groups.iter().zip(&ports).enumerate() {
         let launcher = group.launcher(&server, &dir.path().join(slot.to_string()))?;
         let urls = format!("http://{},{}", cluster.endpoint(slot), port.https_url());
@@ -89,10 +98,13 @@ async fn measure(
     for fault in FAULTS {
         let (mut times, mut dials) = (Vec::new(), 0);
         for _ in 0..ROUNDS {
-            cluster.leader().await;
+            move_leader(&mut cluster, usize::from(fault == Fault::RestartFollower)).await;
             sleep(REST).await;
-            let slots = if let Fault::RestartOne = fault { 0..1 } else { 0..MEMBERS };
-            let is_pause = matches!(fault, Fault::PauseAll);
+            let slots = match fault {
+                Fault::RestartFollower | Fault::RestartLeader => 0..1,
+                Fault::RestartAll | Fault::PauseAll => 0..MEMBERS,
+            };
+            let is_pause = fault == Fault::PauseAll;
             slots
                 .clone()
                 .for_each(|slot| if is_pause { cluster.pause(slot) } else { cluster.kill(slot) });
@@ -109,6 +121,17 @@ async fn measure(
         figures.push(Figures { time: times[ROUNDS / 2], dials });
     }
     Ok(figures)
+}
+
+async fn move_leader(cluster: &mut Cluster, slot: usize) {
+    let is_leader = async |cluster: &mut Cluster| {
+        let leader = cluster.leader().await;
+        let admin = Client::builder([cluster.endpoint(leader)]).timeout(LIMIT).build();
+        // etcd abandons a transfer to a member that is busy, and does not reply then.
+        leader == slot
+            || admin.expect("the endpoint is valid").move_leader(cluster.id(slot)).await.is_ok()
+    };
+    cluster.until("the leader moves", is_leader).await;
 }
 
 /// The connections that members have accepted, by client and address.
@@ -188,7 +211,7 @@ async fn write(client: Client) {
 struct CpuGroup(PathBuf);
 
 impl CpuGroup {
-    fn create(slot: usize) -> Result<Self> {
+    fn create(port: &Port) -> Result<Self> {
         let groups = fs::read_to_string("/proc/self/cgroup")?;
         let own = |controller: &str| {
             let mut lines =
@@ -199,7 +222,8 @@ impl CpuGroup {
             Some(path) => (format!("/sys/fs/cgroup/cpu{path}"), "cpu.cfs_quota_us"),
             None => (format!("/sys/fs/cgroup{}", own("").context("no cgroup")?), "cpu.max"),
         };
-        let path = Path::new(&parent).join(format!("crowd-{}-{slot}", std::process::id()));
+        let path =
+            Path::new(&parent).join(format!("crowd-{}-{}", std::process::id(), port.number()));
         fs::create_dir(&path).with_context(|| format!("cannot create {}", path.display()))?;
         let group = CpuGroup(path);
         // Microseconds in each period of 100 ms.

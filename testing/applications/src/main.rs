@@ -84,7 +84,7 @@ fn main() -> anyhow::Result<ExitCode> {
     }
     match command {
         Command::Compare { go_client } => block_on(compare::run(&members, &go_client))?,
-        Command::Crowd { go_client } => block_on(crowd::run(&members, &go_client))?,
+        Command::Crowd { go_client } => crowd::run(&members, &go_client)?,
         Command::Run { seed, minutes } => {
             let first = seed.unwrap_or_else(|| Rng::random().below(1_000_000));
             let (started, mut failed) = (Instant::now(), Vec::new());
