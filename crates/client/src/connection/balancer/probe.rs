@@ -56,7 +56,7 @@ impl<'a> Probe<'a> {
         Probe { connection, is_etcd: false }
     }
 
-    /// Probes until the member passes, and returns when that probe was sent. A late response counts.
+    /// Probes until the member passes, however late, and returns when that probe was sent.
     pub(super) async fn until_healthy(&mut self, report: impl Fn(Health)) -> Instant {
         let mut failures = 0;
         loop {

@@ -75,8 +75,8 @@ impl Slot {
         lock(&self.state).dial_failure.clone()
     }
 
-    /// Whether the connection is healthy, and has passed a probe that was sent after `time` and took
-    /// at most half of the time since. After a pause of all members, the first to reply is no better.
+    /// Whether the connection is healthy, and has passed a probe that was sent after `time` and
+    /// took at most half of the time since. So a pause of all members moves no call.
     pub(super) fn is_confirmed_since(&self, time: Instant) -> bool {
         let is_proof = |(sent, took)| sent >= time && took <= time.elapsed() / 2;
         self.healthy_connection().is_some() && lock(&self.state).confirmed.is_some_and(is_proof)

@@ -33,7 +33,7 @@ enum Behavior {
     Drop,
     /// Replies at this time, as a member that is paused until then.
     Pause(Instant),
-    /// Refuses the calls that need a leader, and holds the others until one is elected at this time.
+    /// Refuses the calls that need a leader, and holds the others, until this time.
     Elect(Instant),
 }
 

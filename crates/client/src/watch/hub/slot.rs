@@ -20,7 +20,8 @@ const EVENTS_MAX: usize = 8192;
 
 pub(super) type Commands = mpsc::UnboundedSender<Command>;
 
-/// The streams of a client: one for watches that end when the leader is lost, and one for those that do not.
+/// The streams of a client: one for watches that end when the leader is lost, and one for
+/// those that do not.
 #[derive(Debug, Default)]
 pub(crate) struct Hubs {
     pub(super) with_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
