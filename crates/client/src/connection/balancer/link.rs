@@ -54,8 +54,8 @@ impl LinkOwner {
             Ok(connected) => {
                 tracing::debug!(endpoint, "connected");
                 // A restarted member may still be catching up.
-                let is_fit = is_first || slots.read().len() == 1;
-                let health = if is_fit { Health::Healthy } else { Health::Late(Instant::now()) };
+                let may_lag = !is_first && slots.read().len() > 1;
+                let health = if may_lag { Health::Late(Instant::now()) } else { Health::Healthy };
                 slot.set_connection(connected.connection.clone(), health);
                 slots.changes.send_replace(());
                 drop(slots);

@@ -6,8 +6,8 @@
 //! need no timer of their own.
 //!
 //! After a late or refused probe, new calls avoid the connection. Its open reads and watches fail
-//! over only after another connection has passed a later probe, so a slow network or a lost quorum
-//! moves nothing. Writes stay, because they may still be applied.
+//! over only after another connection has passed a later probe quickly, so a slow network or a lost
+//! quorum moves nothing. Writes stay, because they may still be applied.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
