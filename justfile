@@ -24,9 +24,9 @@ interop:
 
 # Checks and builds the console's pages, and tests them in Chromium against a release build. Needs Node.js 26.
 console:
-    cd crates/console/web && npm ci && npm run check && npm test && npm run build
+    cd crates/transport/console/web && npm ci && npm run check && npm test && npm run build
     cargo build --release --locked --bin etcd
-    cd crates/console/web && npm run test:browser
+    cd crates/transport/console/web && npm run test:browser
 
 # Runs a member on localhost:2379.
 run *ARGS:

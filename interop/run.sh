@@ -57,7 +57,7 @@ run_kubernetes() (
   quick='-gcflags=k8s.io/...=-N -l -dwarf=false'
   export ETCDCTL_BIN=${ETCDCTL_BIN:-$(dirname "$ETCD_BIN")/etcdctl}
   cd kubernetes && diff /dev/null <(gofmt -l .) && go vet "$quick" ./... &&
-    go run "$quick" ./fields | diff ../../crates/values/src/kubernetes/fields.txt - &&
+    go run "$quick" ./fields | diff ../../crates/data/values/src/kubernetes/fields.txt - &&
     python3 ../gateway/with_server.py go test "$quick" -v -count=1 . -args -endpoint '{url}'
 )
 # etcd's own tests, except those in left_out.tsv. They need fixed ports and half an hour, so they run only when named. A server that

@@ -76,7 +76,7 @@ for ARCH in "${architectures[@]}"; do
   # The scripts ask the program for the words, so those of this machine's processor serve all.
   for program in etcdctl etcdutl; do
     for shell in bash zsh fish; do
-      sed "s/PROGRAM/$program/g" crates/command-line/src/completion/$shell.* >"$tree/completions/$program.$shell"
+      sed "s/PROGRAM/$program/g" crates/base/command-line/src/completion/$shell.* >"$tree/completions/$program.$shell"
     done
   done
   # The documents, and what they link to except source code.

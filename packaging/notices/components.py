@@ -124,8 +124,8 @@ def locate(path: str, roots: dict[str, Root]) -> Path:
 
 
 def console_libraries() -> list[Component]:
-    """Returns what the bundler reports as part of crates/console/dist."""
-    report = REPOSITORY / "crates/console/dist/licenses.md"
+    """Returns what the bundler reports as part of crates/transport/console/dist."""
+    report = REPOSITORY / "crates/transport/console/dist/licenses.md"
     libraries = []
     for section in re.split(r"^## (?=\S+ - \d)", report.read_text(encoding="utf-8"), flags=re.MULTILINE)[1:]:
         heading, _, text = section.partition("\n")

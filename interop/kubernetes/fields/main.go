@@ -1,4 +1,4 @@
-// Prints the table of field numbers and names that crates/values/src/kubernetes/schema.rs describes.
+// Prints the table of field numbers and names that crates/data/values/src/kubernetes/schema.rs describes.
 package main
 
 import (

@@ -24,7 +24,7 @@ def shrink_arguments(old: list[Object], new: list[Object]) -> list[str]:
 
 class Safety(unittest.TestCase):
     def test_every_pod_begins_with_a_flag_that_etcd_rejects(self) -> None:
-        own = set(re.findall(r'flag\("([\w-]+)", "[^"]*", \w+, Own,', (REPOSITORY / "crates/config/src/flags.rs").read_text()))
+        own = set(re.findall(r'flag\("([\w-]+)", "[^"]*", \w+, Own,', (REPOSITORY / "crates/base/config/src/flags.rs").read_text()))
         pods = workloads(render("--set=restore.from=s3://a"))
         self.assertEqual(len(pods), 6)
         for owner, pod in pods:

@@ -11,7 +11,7 @@ static TREE: LazyLock<Tree> =
 
 /// Beginnings of paths whose words stay, with the reason.
 const OTHER_WORDS: &[(&str, &str)] = &[
-    ("crates/console/dist/", "built from `web/`, with the licences of libraries"),
+    ("crates/transport/console/dist/", "built from `web/`, with the licences of libraries"),
     ("testing/system/tests/data/", "a user in the kept data directories has such a name"),
     ("testing/tidy/src/vocabulary.rs", "it lists the words"),
 ];
@@ -75,7 +75,7 @@ fn crates_are_small_enough() {
 
 #[test]
 fn the_modules_of_the_server_form_no_cycle() {
-    check("imports point down", cycles::among_modules(&TREE, "crates/server/src/"));
+    check("imports point down", cycles::among_modules(&TREE, "crates/member/server/src/"));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 fn serves(name: &str, settings: &str, authority: &Authority) {
     let dir = TempDir::new().unwrap();
     let ports = ["CLIENT", "PEER", "HTTP", "METRICS"].map(|word| (word, Port::reserve()));
-    let path_of_key = "../../crates/tokens/src/test_keys/rsa.pem";
+    let path_of_key = "../../crates/base/tokens/src/test_keys/rsa.pem";
     let key = Path::new(env!("CARGO_MANIFEST_DIR")).join(path_of_key).display().to_string();
     let mut settings = settings.replace("DIR/", &format!("{}/", dir.path().display()));
     settings = settings.replace("PKI/", &authority.file("")).replace("=JWT,", &format!("={key},"));

@@ -213,7 +213,7 @@ async fn a_trusted_certificate_needs_no_authority() {
 /// of version 1.
 #[tokio::test]
 async fn certificates_of_all_kinds_that_go_takes() {
-    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("../api/src/certificates/test_files");
+    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../api/src/certificates/test_files");
     let settings = |name: &str, version_max| Settings {
         cert_file: files.join(format!("{name}.pem")),
         key_file: files.join(format!("{name}.key")),

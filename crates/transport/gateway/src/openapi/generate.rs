@@ -23,7 +23,7 @@ const SEVERAL_REQUESTS: &str = "The body may hold several requests one after ano
     flow. Over WebSocket, on the same path, each request and each answer is a message.";
 
 fn document() -> Value {
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../../proto");
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../proto");
     let files = protox::compile(FILES, [root]).expect("the .proto files are valid");
     let pool = DescriptorPool::from_file_descriptor_set(files).expect("the compiler checked them");
     let mut messages = Messages::default();
@@ -195,7 +195,7 @@ fn one_of(fields: impl Iterator<Item = FieldDescriptor>) -> String {
 fn the_document_is_up_to_date() {
     let expected = serde_json::to_string_pretty(&document()).unwrap() + "\n";
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/openapi.json");
         std::fs::write(path, expected).unwrap();
     } else {
         assert!(super::document() == expected, "run the tests with UPDATE_DOCS=1");

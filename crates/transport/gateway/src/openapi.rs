@@ -5,7 +5,7 @@
 
 /// The `OpenAPI` document of all routes, as JSON.
 pub fn document() -> &'static str {
-    include_str!("../../../docs/openapi.json")
+    include_str!("../../../../docs/openapi.json")
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ const ALWAYS_ZERO: &[(&str, &str)] = &[
 const MARK: &str = "<!-- the rest is written by a test of metrics/document.rs -->\n";
 
 fn path(name: &str) -> String {
-    format!("{}/../../docs/{name}", env!("CARGO_MANIFEST_DIR"))
+    format!("{}/../../../docs/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn table() -> String {

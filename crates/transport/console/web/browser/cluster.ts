@@ -12,7 +12,7 @@ import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, onTestFinished } from 'vitest';
 import { writeCertificates } from './certificates';
 
-export const RETCD = process.env['ETCD'] ?? '../../../target/release/etcd';
+export const RETCD = process.env['ETCD'] ?? '../../../../target/release/etcd';
 
 export const base64 = (part: string | Uint8Array) => Buffer.from(part).toString('base64');
 

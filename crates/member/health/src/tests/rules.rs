@@ -70,7 +70,8 @@ fn found(facts: &Facts) -> String {
     let report = examine(facts);
     let lines = report.findings().into_iter().map(|it| {
         assert!(
-            include_str!("../../../../docs/reference/health.md").contains(&format!("`{}`", it.id)),
+            include_str!("../../../../../docs/reference/health.md")
+                .contains(&format!("`{}`", it.id)),
             "{it:?}"
         );
         format!("{:?} {} {}", it.severity, it.id, it.member.as_deref().unwrap_or("-"))

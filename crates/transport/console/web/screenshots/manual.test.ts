@@ -13,7 +13,7 @@ const LOAD_MS = 120_000;
 async function save(page: Page, name: string, height: number): Promise<void> {
   await page.setViewportSize({ width: 1280, height });
   await page.mouse.move(0, height - 1);
-  await page.screenshot({ path: new URL(`../../../../docs/operate/${name}.png`, import.meta.url).pathname });
+  await page.screenshot({ path: new URL(`../../../../../docs/operate/${name}.png`, import.meta.url).pathname });
 }
 
 /** Writes and reads at one member, at a slowly changing rate, until the signal. */

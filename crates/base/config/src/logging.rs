@@ -741,8 +741,8 @@ mod tests {
     #[test]
     fn callers_are_short() {
         for (file, short) in [
-            ("crates/server/src/server.rs", "server/server.rs:1"),
-            ("crates/server/src/node/commit_loop.rs", "node/commit_loop.rs:1"),
+            ("crates/member/server/src/server.rs", "server/server.rs:1"),
+            ("crates/member/server/src/node/commit_loop.rs", "node/commit_loop.rs:1"),
             ("main.rs", "main.rs:1"),
         ] {
             let mut line = String::new();
