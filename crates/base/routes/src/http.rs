@@ -98,10 +98,10 @@ routes! {
     DatabaseRead: POST "/retcd/database/read" TransferId Probe [];
     DatabaseClose: POST "/retcd/database/close" TransferId Probe [];
     Overview: POST "/retcd/overview" Member Probe [];
-    State: GET "/retcd/state" MemberUnlessUpgrading Probe [];
-    Redundancy: POST "/retcd/redundancy" MemberUnlessUpgrading Probe [];
-    ReadNotices: POST "/retcd/reads" MemberUnlessUpgrading Probe [];
-    RenewLeases: POST "/retcd/leases" MemberUnlessUpgrading Probe [];
+    State: GET "/retcd/state" Member Probe [];
+    Redundancy: POST "/retcd/redundancy" Member Probe [];
+    ReadNotices: POST "/retcd/reads" Member Probe [];
+    RenewLeases: POST "/retcd/leases" Member Probe [];
 }
 
 fn is_match(pattern: &str, path: &str) -> bool {

@@ -32,9 +32,6 @@ pub enum Permission {
     RootOrMember,
     /// A peer credential.
     Member,
-    /// The same, except while a member runs a release without peer credentials. Such a route must
-    /// return no users, keys or values.
-    MemberUnlessUpgrading,
     /// The random ID that a member got when it opened the database.
     TransferId,
     /// A join token or a peer certificate.

@@ -94,9 +94,6 @@ pub trait PeerRequests: Send + Sync + 'static {
     /// Whether authentication is on, or about to be enabled by `--auth-file`.
     fn requires_authentication(&self) -> bool;
 
-    /// Whether a member has published a feature level, which etcd never does.
-    fn is_retcd(&self, member: u64) -> bool;
-
     /// Writes to the audit log that `address` has asked for the database on behalf of `member`.
     fn audit_database_open(&self, member: u64, address: &str, error: Option<&RpcError>);
 

@@ -12,7 +12,6 @@
 //! at its issuer, and ends with the removal of its holder.
 //! See `docs/internals/decisions/030-routes-and-peer-credentials.md`.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -28,7 +27,8 @@ use crate::record_pull::Pass;
 use crate::shared::{Peer, Shared};
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-retcd-credential");
-/// The header's value in the response to a stream request.
+/// The header's value in the response to a stream request. Only 0.2.4 reads it, and would serve
+/// four routes without a credential while a retcd member that omits it is connected.
 pub(crate) const SUPPORTED: HeaderValue = HeaderValue::from_static("supported");
 
 /// The value that proves this member's membership at one peer.
@@ -50,8 +50,6 @@ pub(crate) struct Exchange {
     received: Mutex<Option<(HeaderValue, Instant)>>,
     /// The pass of the running database offer, if the peer has never started.
     pub(crate) pass: Mutex<Weak<Pass>>,
-    /// Taken from the response at the peer's URL, because anyone can send a request in its name.
-    pub(crate) is_supported: AtomicBool,
 }
 
 impl Exchange {
@@ -61,7 +59,6 @@ impl Exchange {
             issued: issued.expect("letters are valid"),
             received: Mutex::default(),
             pass: Mutex::default(),
-            is_supported: AtomicBool::new(true),
         }
     }
 
@@ -71,7 +68,7 @@ impl Exchange {
     }
 }
 
-/// Stores the credential in a peer's stream request. etcd and older releases send none.
+/// Stores the credential in a peer's stream request. etcd sends none.
 pub(crate) fn receive(peer: &Peer, request: &HeaderMap) {
     *peer.credentials.received.lock() = request.get(HEADER).cloned().zip(Some(Instant::now()));
 }
@@ -110,37 +107,19 @@ pub(crate) fn pass_with_secret(shared: &Shared, secret: &[u8]) -> Option<Arc<Pas
 
 /// Refuses a request if its route is for members, and the caller is not one.
 ///
-/// `echoed` is the credential in a database offer, which older releases return unchanged.
+/// `echoed` is the credential in a database offer, which the receiver returns in its `Open`.
 pub(crate) fn refuse(
     shared: &Shared,
     route: PeerRoute,
     request: &HeaderMap,
     echoed: &[u8],
 ) -> Option<Response<Bytes>> {
-    let permission = route.policy().permission;
-    let requests = &shared.callbacks().requests;
-    if !matches!(permission, Permission::Member | Permission::MemberUnlessUpgrading)
-        || !requests.requires_authentication()
+    let is_allowed = route.policy().permission != Permission::Member
+        || !shared.callbacks().requests.requires_authentication()
         || is_from_member(shared, request)
         || is_valid(shared, echoed)
-        || pass_with_secret(shared, echoed).is_some()
-    {
-        return None;
-    }
-    let is_older_release = |peer: &Peer| {
-        permission == Permission::MemberUnlessUpgrading
-            && peer.status.streams() > 0
-            && !peer.credentials.is_supported.load(Ordering::Relaxed)
-            && requests.is_retcd(peer.id)
-    };
-    let members: Vec<_> = shared.peers.read().members.values().cloned().collect();
-    if members.iter().any(|peer| is_older_release(peer)) {
-        return None;
-    }
-    // After a 404, older releases fall back to the requests that etcd serves.
-    let status =
-        if request.contains_key(HEADER) { StatusCode::UNAUTHORIZED } else { StatusCode::NOT_FOUND };
+        || pass_with_secret(shared, echoed).is_some();
     let text = "authentication is enabled, so this route serves only members that this member \
                 reaches at their peer URLs";
-    Some(error(status, text))
+    (!is_allowed).then(|| error(StatusCode::UNAUTHORIZED, text))
 }

@@ -51,7 +51,7 @@ pub(crate) async fn offer(
     let is_new = listed(peer.id).is_some_and(|member| !member.is_published());
     let pass = is_new.then(Pass::new);
     *peer.credentials.pass.lock() = pass.as_ref().map_or_default(Arc::downgrade);
-    // An older release sends no credential of its own, but returns the message in its `Open`.
+    // The receiver may have no credential from this member yet. It returns this one in its `Open`.
     let context = Bytes::copy_from_slice(peer.credentials.issued.as_bytes());
     let offer =
         own::Offer { id: lead.id(), message: Message { context, ..message.clone() }, sources };

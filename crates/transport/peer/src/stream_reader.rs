@@ -7,7 +7,6 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -169,7 +168,6 @@ impl Reader<'_> {
         if let Some(release) = stream.release {
             self.shared.callbacks().inbox.report_etcd_release(release);
         }
-        self.peer.credentials.is_supported.store(stream.has_credentials, Ordering::Relaxed);
         self.peer.status.activate();
         self.peer.status.stream_opened();
         tracing::info!(

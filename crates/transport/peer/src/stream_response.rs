@@ -14,9 +14,9 @@ use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::history::HistoryRecord;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::histories;
 use super::wire::chunked::InPlace;
 use super::wire::headers::{RESPONDER, SERVER_VERSION, parse_id};
-use super::{credentials, histories};
 
 /// The buffer space for each read from the socket.
 const READ_BYTES: usize = 32 << 10;
@@ -35,7 +35,6 @@ pub(crate) struct StreamResponse {
     pub history: Option<HistoryRecord>,
     pub responder: Option<u64>,
     pub release: Option<EtcdRelease>,
-    pub has_credentials: bool,
     socket: Stream,
     body: InPlace,
     /// The body is not chunked and has no `Content-Length`.
@@ -60,7 +59,7 @@ impl StreamResponse {
             if socket.read_buf(&mut buffer).await? == 0 {
                 return Err(ended("connection closed before message completed"));
             }
-            if let Some(Head { status, body, history, responder, release, has_credentials }) =
+            if let Some(Head { status, body, history, responder, release }) =
                 take_head(&mut buffer)?
             {
                 let ends_at_close = body.is_none();
@@ -70,7 +69,6 @@ impl StreamResponse {
                     history,
                     responder,
                     release,
-                    has_credentials,
                     socket,
                     body,
                     ends_at_close,
@@ -160,7 +158,6 @@ struct Head {
     history: Option<HistoryRecord>,
     responder: Option<u64>,
     release: Option<EtcdRelease>,
-    has_credentials: bool,
 }
 
 /// Takes the head of a response off the buffer; `None` while it is incomplete.
@@ -194,9 +191,8 @@ fn take_head(buffer: &mut BytesMut) -> io::Result<Option<Head>> {
     let history = value(&histories::HEADER).and_then(|it| HistoryRecord::from_json(it.as_bytes()));
     let release = value(&SERVER_VERSION).and_then(|it| EtcdRelease::parse(&it));
     let responder = value(&RESPONDER).and_then(|it| parse_id(&it));
-    let has_credentials = value(&credentials::HEADER).is_some();
     buffer.advance(len);
-    Ok(Some(Head { status, body, history, responder, release, has_credentials }))
+    Ok(Some(Head { status, body, history, responder, release }))
 }
 
 /// For fuzzing: whether the input is the response to a stream request.

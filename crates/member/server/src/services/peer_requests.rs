@@ -55,10 +55,6 @@ impl PeerRequests for PeerService {
         admission::requires_authentication(&self.services.calls)
     }
 
-    fn is_retcd(&self, member: u64) -> bool {
-        self.services.reader.is_retcd(member)
-    }
-
     fn audit_database_open(&self, member: u64, address: &str, error: Option<&RpcError>) {
         let (route, details) = (PeerRoute::DatabaseOpen, Details::default().id("member", member));
         note_peer_request(&self.services.calls, route, ("", address), &details, error);

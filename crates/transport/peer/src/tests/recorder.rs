@@ -187,10 +187,6 @@ impl PeerRequests for Recorder {
         false
     }
 
-    fn is_retcd(&self, _: u64) -> bool {
-        false
-    }
-
     fn audit_database_open(&self, _: u64, _: &str, _: Option<&RpcError>) {}
 
     fn admit(&self, _: &JoinRequest, _: &str) -> Result<(), Denial> {

@@ -59,9 +59,6 @@ fn describe(permission: Permission) -> &'static str {
         Permission::Root => "the root role",
         Permission::RootOrMember => "a token with the root role, or membership",
         Permission::Member => "membership",
-        Permission::MemberUnlessUpgrading => {
-            "membership, except [in an upgrade](../operate/upgrade.md#earlier-releases)"
-        }
         Permission::TransferId => "the random ID from `DatabaseOpen`",
         Permission::JoinToken => "a join token, or peer mTLS",
     }

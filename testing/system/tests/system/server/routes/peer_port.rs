@@ -157,11 +157,7 @@ async fn every_route_has_the_permission_and_the_audit_fields_of_its_row() {
         ("a user", user_login["token"].as_str().unwrap(), &[]),
         ("root", root_login["token"].as_str().unwrap(), &[Permission::RootOrMember]),
         ("a joining host", join_token.trim(), &[Permission::JoinToken]),
-        (
-            "a member",
-            &credential,
-            &[Permission::RootOrMember, Permission::Member, Permission::MemberUnlessUpgrading],
-        ),
+        ("a member", &credential, &[Permission::RootOrMember, Permission::Member]),
         ("a receiver", &transfer, &[Permission::TransferId]),
     ];
     let mut wrong = Vec::new();
@@ -197,8 +193,38 @@ async fn every_route_has_the_permission_and_the_audit_fields_of_its_row() {
     assert!(!std::fs::read_to_string(&log).unwrap().contains(join_token.trim()));
 }
 
-async fn is_open(cluster: &Cluster, slot: usize, route: PeerRoute) -> bool {
-    send(cluster.peer_url(slot).trim_start_matches("http://"), route, "", "", b"").await.0 == 200
+/// Asserts that the routes for members refuse a caller without a credential.
+async fn assert_closed(cluster: &Cluster, slot: usize) {
+    use PeerRoute::{Overview, ReadNotices, Redundancy, RenewLeases, State};
+    let url = cluster.peer_url(slot);
+    for route in [State, Redundancy, ReadNotices, RenewLeases, Overview] {
+        let (status, _) = send(url.trim_start_matches("http://"), route, "", "", b"").await;
+        assert_eq!(status, 401, "{route:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_retcd_member_without_credentials_opens_no_route() {
+    let mut cluster = Cluster::start(Plan::new(2)).await;
+    enable_auth(&etcdctl_of(&cluster, 0));
+    cluster.kill(1);
+    let listener = TcpListener::bind(cluster.peer_url(1).trim_start_matches("http://")).await;
+    let listener = listener.unwrap();
+    let established = |cluster: &mut Cluster| {
+        let log = cluster.process(0).lines_after(0);
+        log.iter().filter(|it| it.contains("established") && it.contains("reader")).count()
+    };
+    let before = established(&mut cluster);
+    // Stands in for the killed member, and never says that it supports credentials.
+    tokio::spawn(async move {
+        let mut sockets = Vec::new();
+        while let Ok((mut socket, _)) = listener.accept().await {
+            let _ = socket.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
+            sockets.push(socket);
+        }
+    });
+    cluster.until("the stand-in is connected", async |it| established(it) > before).await;
+    assert_closed(&cluster, 0).await;
 }
 
 /// Waits until each member gets the state of all others, and the leader's view.
@@ -232,13 +258,16 @@ async fn members_of_the_last_release_get_databases_and_states_until_they_are_upg
     assert!(cluster.process(1).lines_after(0).concat().contains("fetching the database"));
     for slot in [1, 2] {
         until_members_see_each_other(&cluster).await;
-        assert!(!is_open(&cluster, 0, PeerRoute::Overview).await);
+        assert_closed(&cluster, 0).await;
+        // The last release opens its routes unless current members announce their credentials.
+        let url = cluster.peer_url(slot).replace("http://", "");
+        assert_ne!(send(&url, PeerRoute::State, "", "", b"").await.0, 200);
         cluster.stop(slot).await;
         cluster.start_again_as(slot, &binary("etcd"));
     }
     until_members_see_each_other(&cluster).await;
     for slot in cluster.slots() {
-        assert!(!is_open(&cluster, slot, PeerRoute::State).await);
+        assert_closed(&cluster, slot).await;
         assert!(open_port_finding(&root).unwrap().contains(cluster.name(slot)));
     }
 }
@@ -263,7 +292,7 @@ async fn an_etcd_member_opens_no_route_and_is_reported_too() {
     cluster.stop(1).await;
     cluster.start_again_as(1, &binary("etcd"));
     cluster.process(1).expect("ready to serve client requests", CLUSTER_TIMEOUT);
-    assert!(!is_open(&cluster, 1, PeerRoute::State).await);
+    assert_closed(&cluster, 1).await;
 }
 
 #[test]
