@@ -195,7 +195,6 @@ impl http2_server::Service for Echo {
 async fn answer(request: Request<impl http_body::Body>) -> Response<Full<Bytes>> {
     let (head, body) = request.into_parts();
     let _ = (headers::check(&head.headers, 1), headers::sender(&head.headers));
-    let _ = headers::follower(&head.headers);
     crate::admin::answer(&Request::from_parts(head.clone(), ())).await;
     let _ = Metadata::of_headers(&head.headers).map(|metadata| metadata.credentials());
     // Others leave the body to the connection.

@@ -68,8 +68,8 @@ impl Error {
 /// Who must answer a request. `None` accepts any cluster or member.
 ///
 /// A request names these IDs in its headers, and a retcd member refuses it if they are not its own.
-/// etcd and releases before 0.2.4 do not, so the IDs in a response are checked too: the cluster ID
-/// of member lists, hashes, promotions and barriers, and the member ID of states and overviews.
+/// etcd does not, so the cluster ID in its member lists, hashes, promotions and barriers is
+/// checked too.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ExpectedIds {
     pub cluster: Option<u64>,
@@ -87,8 +87,7 @@ impl From<Ids> for ExpectedIds {
 pub struct PeerMemberList {
     pub cluster_id: u64,
     pub members: Vec<Member>,
-    /// The member that has answered. etcd and releases before 0.2.4 tell only
-    /// [`Client::identified_members`].
+    /// The member that has answered. etcd tells only [`Client::identified_members`].
     pub responder: Option<u64>,
 }
 
@@ -180,9 +179,7 @@ impl<'a> Client<'a> {
             return Ok(None);
         }
         let state = MemberConditions::decode(self.expect_ok(answer)?.into_body());
-        let state = state.map_err(|error| self.unreadable(&error))?;
-        self.check_member(state.member.as_ref())?;
-        Ok(Some(state))
+        state.map(Some).map_err(|error| self.unreadable(&error))
     }
 
     /// `POST /retcd/overview`. `None` if the peer does not support the request.
@@ -197,9 +194,7 @@ impl<'a> Client<'a> {
             return Ok(None);
         }
         let overview = MemberOverview::decode(self.expect_ok(answer)?.into_body());
-        let overview = overview.map_err(|error| self.unreadable(&error))?;
-        self.check_member(overview.state.as_ref().and_then(|state| state.member.as_ref()))?;
-        Ok(Some(overview))
+        overview.map(Some).map_err(|error| self.unreadable(&error))
     }
 
     /// The host at this URL, if it has no data and waits for a cluster.
@@ -506,15 +501,6 @@ impl<'a> Client<'a> {
             Err(Error::OtherMember)
         } else {
             Ok(answer)
-        }
-    }
-
-    /// Rejects a response whose body describes another member.
-    fn check_member(&self, described: Option<&pb::Member>) -> Result<(), Error> {
-        match (self.expected.member, described) {
-            (Some(_), None) => Err(self.unreadable(&"no member id")),
-            (Some(id), Some(member)) if member.id != id => Err(Error::OtherMember),
-            _ => Ok(()),
         }
     }
 

@@ -94,8 +94,7 @@ pub(crate) async fn offer(
             Stage::Running if lead.is_held() => {}
             Stage::Running => return Err(Error::Deposed),
             Stage::Done => return Ok(None),
-            Stage::Unavailable if progress.takes_records => return Ok(Some(Encoding::Records)),
-            Stage::Unavailable => return Ok(Some(Encoding::Bbolt)),
+            Stage::Unavailable => return Ok(Some(Encoding::Records)),
         }
     }
 }

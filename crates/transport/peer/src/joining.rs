@@ -36,7 +36,7 @@ const CALLER_URLS_MAX: usize = 32;
 pub struct Applicant {
     /// Its first peer URL.
     pub url: String,
-    /// Its other peer URLs. Releases before 0.2.4 send none.
+    /// Its other peer URLs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_urls: Vec<String>,
     pub kind: MemberKind,
@@ -106,10 +106,8 @@ impl WaitingHost {
 pub struct JoinRequest {
     pub kind: MemberKind,
     pub token: Option<String>,
-    /// The name and the URLs are only for the audit log. Older releases send neither.
-    #[serde(default)]
+    /// The name and the URLs are only for the audit log.
     pub name: String,
-    #[serde(default)]
     pub peer_urls: Vec<String>,
 }
 

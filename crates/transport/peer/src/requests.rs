@@ -120,14 +120,13 @@ fn promotion_refused(id: u64, error: &RpcError) -> Response<Bytes> {
 
 pub(crate) async fn renew_lease(
     requests: &dyn PeerRequests,
-    head: &Parts,
     body: hyper::body::Incoming,
 ) -> Response<Bytes> {
     let request: pb::LeaseKeepAliveRequest = match lease_request(body).await {
         Ok(request) => request,
         Err(refusal) => return refusal,
     };
-    match requests.renew_lease(request.id, headers::follower(&head.headers)).await {
+    match requests.renew_lease(request.id).await {
         Ok(ttl) => {
             let answer = pb::LeaseKeepAliveResponse { header: None, id: request.id, ttl };
             http_response::respond(StatusCode::OK, "application/protobuf", answer.encode_to_vec())

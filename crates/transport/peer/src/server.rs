@@ -224,7 +224,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
             let is_member = credentials::is_from_member(shared, &head.headers);
             requests::promote(member, cluster, &head, remote, is_member).await
         }
-        PeerRoute::RenewLease => requests::renew_lease(member, &head, body).await,
+        PeerRoute::RenewLease => requests::renew_lease(member, body).await,
         PeerRoute::LeaseTimeToLive => requests::lease_time_to_live(member, body).await,
         PeerRoute::Downgrade => requests::downgrade_enabled(member, cluster).await,
         PeerRoute::Join => requests::admit(member, body, remote).await,

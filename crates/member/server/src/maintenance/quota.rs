@@ -159,7 +159,7 @@ impl QuotaCheck {
         Err(io::Error::other(reason))
     }
 
-    /// `None` if `member` has no quota, or runs an older retcd, which also gets etcd's format.
+    /// `None` if `member` has no quota, or runs retcd.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a positive size")]
     async fn quota_of(&self, member: &Member) -> Option<Quota> {
         let limit = self.config.election_timeout;

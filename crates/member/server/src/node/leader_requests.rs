@@ -19,7 +19,7 @@ const UNDECIDED_TIMEOUTS_MAX: u32 = 3;
 /// Why the redundancy is not known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unknown {
-    /// The leader is an etcd member or an older release.
+    /// The leader is an etcd member.
     Unsupported,
     NoAnswer,
 }

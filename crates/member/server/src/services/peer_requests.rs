@@ -117,16 +117,10 @@ impl PeerRequests for PeerService {
         })
     }
 
-    fn renew_lease(
-        &self,
-        id: i64,
-        follower: Option<Follower>,
-    ) -> BoxFuture<Result<i64, LeaseError>> {
+    fn renew_lease(&self, id: i64) -> BoxFuture<Result<i64, LeaseError>> {
         let services = self.services.clone();
         Box::pin(async move {
-            let confirmation =
-                follower.and_then(|follower| services.node.renewals.confirm_by(follower));
-            match lease::renewal::for_trusting_follower(&services, id, confirmation).await {
+            match lease::renewal::for_trusting_follower(&services, id).await {
                 Ok(0) => Err(LeaseError::NotFound),
                 Ok(ttl) => Ok(ttl),
                 Err(RpcError::NotLeader | RpcError::NoLeader) => Err(LeaseError::NotPrimary),

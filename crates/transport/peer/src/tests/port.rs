@@ -289,6 +289,7 @@ fn only_the_addressed_member_answers() {
                 client.hash_kv(5).await.err(),
                 client.read_barrier().await.err(),
                 client.renew_lease(7).await.err(),
+                client.state(crate::Credential::PENDING).await.err(),
             ] {
                 assert_eq!(format!("{error:?}"), format!("{expected:?}"));
             }

@@ -249,17 +249,13 @@ impl PeerRequests for Recorder {
         Box::pin(std::future::ready(ids.iter().map(ttl).collect()))
     }
 
-    fn renew_lease(
-        &self,
-        id: i64,
-        follower: Option<Follower>,
-    ) -> BoxFuture<Result<i64, LeaseError>> {
+    fn renew_lease(&self, id: i64) -> BoxFuture<Result<i64, LeaseError>> {
         Box::pin(async move {
             match id {
                 1 => Err(LeaseError::NotFound),
                 2 => Err(LeaseError::NotPrimary),
                 3 => Err(LeaseError::ApplyTimeout),
-                _ => Ok(id * 10 + follower.map_or(0, |follower| follower.term.cast_signed())),
+                _ => Ok(id * 10),
             }
         })
     }

@@ -6,8 +6,6 @@
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use retcd_api::ETCD_VERSION;
 
-use crate::callbacks::Follower;
-
 const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
 pub const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-version");
 const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
@@ -18,8 +16,6 @@ pub const KNOWS_KINDS: HeaderName = HeaderName::from_static("x-retcd-kinds");
 pub const RESPONDER: HeaderName = HeaderName::from_static("x-retcd-responder");
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
-/// A retcd extension: the sender's term.
-const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
 /// The refusal of a request whose [`RAFT_TO`] names another member.
 pub const OTHER_ADDRESSEE: &str = "to field mismatch";
@@ -125,13 +121,6 @@ pub fn check(headers: &HeaderMap, cluster: u64) -> Result<(), Mismatch> {
 pub fn sender(headers: &HeaderMap) -> Option<(u64, Vec<String>)> {
     let id = text(headers, &SERVER_FROM).and_then(parse_id).filter(|id| *id != 0)?;
     Some((id, peer_urls(headers)))
-}
-
-/// The sender of a renewal to `/leases`. Only older retcd releases send these headers.
-pub fn follower(headers: &HeaderMap) -> Option<Follower> {
-    let id = text(headers, &SERVER_FROM).and_then(parse_id)?;
-    let term = text(headers, &RAFT_TERM)?.parse().ok()?;
-    Some(Follower { id, term })
 }
 
 /// The URLs in `X-PeerURLs`, none when it is absent.

@@ -79,7 +79,7 @@ pub struct Progress {
     pub bytes: u64,
     #[prost(uint64, tag = "4")]
     pub source: u64,
-    /// Whether the leader may send a record stream in place of a bbolt file.
+    /// Always true. Without it, a leader of 0.2.4 would send a bbolt file, not a record stream.
     #[prost(bool, tag = "5")]
     pub takes_records: bool,
 }

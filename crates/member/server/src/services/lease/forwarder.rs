@@ -4,7 +4,7 @@
 //! does not depend on the number of leases or clients. They are tasks, and not part of a stream, because a stream whose client
 //! does not read is not polled.
 //!
-//! An etcd leader and older releases take one lease per request. An etcd leader also renews without a quorum, and before it has applied
+//! An etcd leader takes one lease per request. It also renews without a quorum, and before it has applied
 //! a revocation. So a read index is requested concurrently, and a renewal counts only if the lease exists as of that index.
 
 use std::collections::VecDeque;

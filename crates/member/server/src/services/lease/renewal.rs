@@ -64,10 +64,8 @@ pub(super) async fn for_client(
 pub(in crate::services) async fn for_trusting_follower(
     services: &Arc<Services>,
     lease: i64,
-    confirmation: Option<Confirmation>,
 ) -> Result<i64, RpcError> {
-    let Outcome { ttls, error } =
-        until_decided(services, &[lease], confirmation, Route::Local).await;
+    let Outcome { ttls, error } = until_decided(services, &[lease], None, Route::Local).await;
     error.map_or_else(|| Ok(ttls[0]), Err)
 }
 
