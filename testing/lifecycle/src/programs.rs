@@ -60,16 +60,6 @@ fn check_directory(program: Program, dir: &Path) -> anyhow::Result<()> {
         .try_for_each(|name| run(name, "version").map(drop))
 }
 
-/// Whether a command of the `etcdutl` under test has a flag. Older releases lack some.
-pub(crate) fn has_flag(command: &[&str], flag: &str) -> bool {
-    let help = directory(Program::Current).and_then(|dir| {
-        Command::new(dir.join("etcdutl")).args(command).arg("--help").output().ok()
-    });
-    help.is_some_and(|help| {
-        String::from_utf8_lossy(&help.stdout).split_whitespace().any(|word| word == flag)
-    })
-}
-
 /// etcd 3.4 has no `etcdutl`.
 pub(crate) fn program_with_restore(program: Program) -> &'static str {
     if program == Program::Etcd34 { "etcdctl" } else { "etcdutl" }

@@ -117,7 +117,7 @@ impl Settings {
             command.env("RETCD_SMALL_LOG", "1");
         }
         if host.kind == Kind::Arbiter {
-            // Stories write too little to exceed the default. Older releases ignore the variable and keep the same amount.
+            // Stories write too little to exceed the default.
             command.env("ETCD_ARBITER_LOG_BYTES", "56000000");
         }
         command

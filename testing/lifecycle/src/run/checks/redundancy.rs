@@ -1,13 +1,12 @@
 //! Redundancy: a cluster that reports that it is healthy survives the loss of a member.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_client::{Consistency, Put};
 
 use crate::run::host::{Host, State};
 use crate::run::stop::{Outcome, finding, unmet};
 use crate::run::{PATIENCE, Run};
-use crate::story::Program;
 
 /// Several election timeouts.
 const FAILOVER_TIME: Duration = Duration::from_secs(8);
@@ -65,13 +64,9 @@ impl Run {
 
     /// Waits until the cluster reports that it is healthy, as the manual's upgrade does.
     pub(in crate::run) async fn await_health(&mut self) -> Outcome {
-        let began = Instant::now();
         self.until(PATIENCE, async |run| {
             let is_whole = !run.has_host(|host| !host.is_working());
             if is_whole && !run.reports_health().await? {
-                if run.is_blocked_by_older_member(began, |it| it == Program::LastRelease).await? {
-                    return run.check_availability();
-                }
                 return Err(unmet("a working cluster is reported as unhealthy", "see the log"));
             }
             Ok(())

@@ -108,9 +108,9 @@ impl Run {
         );
         let is_refusal = host.refusal.is_some_and(|word| host.complaint().contains(word));
         let has_cause = is_refusal || host.damage != Damage::None;
-        // etcd and 0.2.3 exit if a name is late at their first start. A kubelet restarts them.
+        // etcd exits if a name is late at its first start. A kubelet restarts it.
         let needs_restart = self.scheduler.is_some()
-            && host.program != Program::Current
+            && host.program.is_etcd()
             && host.complaint().contains("could not retrieve cluster information");
         host.running = None;
         let state = std::mem::replace(&mut host.state, State::Failed);

@@ -311,7 +311,7 @@ impl Run {
             let may_refuse = has_last_keys
                 || run.has_host(|host| !host.is_working())
                 || output.error().contains("unhealthy cluster")
-                    && run.is_blocked_by_older_member(begun, |it| it != Program::Current).await?;
+                    && run.is_blocked_by_etcd(begun).await?;
             let is_refusal =
                 !output.error().contains("deadline") && !output.error().contains("timed out");
             if may_refuse && is_refusal && begun.elapsed() > CONNECTION_TIME {

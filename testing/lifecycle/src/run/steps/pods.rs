@@ -90,19 +90,15 @@ impl Run {
         inactive.map_or(Ok(()), |it| Err(unmet("a member that serves counts as inactive", it)))
     }
 
-    /// Returns true if a refusal that has lasted since `begun` is the manual's exception: a member
-    /// with an `excused` program counts a moved peer as inactive, and no current member does.
-    pub(in crate::run) async fn is_blocked_by_older_member(
-        &mut self,
-        begun: Instant,
-        excused: impl Fn(Program) -> bool,
-    ) -> Outcome<bool> {
+    /// Returns true if a refusal that has lasted since `begun` is the manual's exception: an etcd
+    /// member counts a moved peer as inactive, and no current member does.
+    pub(in crate::run) async fn is_blocked_by_etcd(&mut self, begun: Instant) -> Outcome<bool> {
         if self.scheduler.is_some()
             && begun.elapsed() > PATIENCE / 3
             && self.inactive_peer(|it| it == Program::Current).await?.is_none()
-            && let Some(detail) = self.inactive_peer(excused).await?
+            && let Some(detail) = self.inactive_peer(Program::is_etcd).await?
         {
-            self.log(format_args!("an older member has an inactive peer: {detail}"));
+            self.log(format_args!("an etcd member has an inactive peer: {detail}"));
             return Ok(true);
         }
         Ok(false)

@@ -1,6 +1,5 @@
 //! Recovery, as in `docs/operate/recovery.md`: replacing failed members, `etcdutl recover`, and restores.
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use retcd_client::Get;
@@ -8,7 +7,6 @@ use retcd_client::Get;
 use super::faults::flip_bits;
 use super::teardown::identity_flags;
 use crate::mount::Mount;
-use crate::programs;
 use crate::run::host::{Bootstrap, Damage, Host, State, remove_dir};
 use crate::run::monitor::http_get;
 use crate::run::stop::{Finding, Outcome, Stop, require, unmet, violated};
@@ -23,11 +21,6 @@ const BACKUP_TIME: Duration = Duration::from_secs(3);
 const DAMAGED_BITS: usize = 32;
 pub(super) const ACCEPT_LOSS: &str = "--accept-data-loss";
 pub(super) const BUMP_FLAGS: [&str; 2] = ["--bump-revision=1000000000", "--mark-compacted"];
-
-/// Whether the programs under test raise the revision of a snapshot without flags. That came with
-/// this flag.
-pub(super) static BUMPS_BY_DEFAULT: LazyLock<bool> =
-    LazyLock::new(|| programs::has_flag(&["export"], ACCEPT_LOSS));
 
 /// A command that makes the data directory of a new cluster.
 struct Rebuild {
@@ -160,7 +153,7 @@ impl Run {
             self.restore_damaged_copy(&file).await?;
         }
         let mut args = words(&["snapshot", "restore", &file]);
-        if can_bump(program) && !(program == Program::Current && *BUMPS_BY_DEFAULT) {
+        if can_bump(program) && program != Program::Current {
             args.extend(words(&BUMP_FLAGS));
         }
         // As in etcd, a snapshot has only the keys of the v3 API.

@@ -11,14 +11,12 @@ const TOLERATED: &[&str] =
 #[derive(Debug, Deserialize)]
 pub(super) struct Diagnosis {
     pub(super) members: Vec<serde::de::IgnoredAny>,
-    pub(super) findings: Vec<Problem>,
-    /// Older releases have neither a verdict nor a plan.
-    #[serde(default)]
+    findings: Vec<Problem>,
     pub(super) verdict: Verdict,
-    pub(super) plan: Option<Vec<PlanStep>>,
+    pub(super) plan: Vec<PlanStep>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Deserialize)]
 pub(super) struct Verdict {
     pub(super) level: String,
     pub(super) summary: String,
@@ -28,18 +26,10 @@ pub(super) struct Verdict {
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Problem {
-    pub(super) id: String,
+struct Problem {
+    id: String,
     severity: String,
-    pub(super) member: Option<String>,
-    pub(super) message: String,
-    pub(super) fix: Fix,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Fix {
-    pub(super) advice: String,
-    pub(super) commands: Vec<String>,
+    message: String,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -84,12 +74,9 @@ pub(super) enum Risk {
 
 impl Diagnosis {
     /// The findings that the operator must act on.
-    pub(super) fn problems(&self) -> impl Iterator<Item = &Problem> {
+    fn problems(&self) -> impl Iterator<Item = &Problem> {
         self.findings.iter().filter(|it| {
-            // Older releases report notices under this ID, and have no fix for them.
-            let is_notice = self.plan.is_none() && it.id == "member-error";
             ["warning", "critical"].contains(&it.severity.as_str())
-                && !is_notice
                 && !TOLERATED.contains(&it.id.as_str())
         })
     }

@@ -7,7 +7,6 @@
 //! | `troubles.rs` | injects the faults |
 //! | `repairs.rs` | what the operator does when a step asks for a repair or a decision |
 //! | `diagnosis.rs` | the JSON output of `doctor` |
-//! | `fixes.rs` | makes a plan from the output of a release that prints none |
 //! | `plan.rs` | carries out the steps of a plan, and checks that they are safe |
 //! | `shell.rs` | the shells in which the commands run |
 //! | `claims.rs` | takes voters away whenever a tool says that this is safe |
@@ -16,7 +15,6 @@
 mod aftermath;
 mod claims;
 mod diagnosis;
-mod fixes;
 mod incident;
 mod plan;
 mod repairs;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::diagnosis::Diagnosis;
-use super::fixes;
 use super::incident::{Incident, is_responsive};
 use crate::run::Run;
 use crate::run::host::Host;
@@ -78,9 +77,9 @@ impl Run {
                 diagnosis = self.diagnose(incident).await?;
             }
             last = diagnosis.describe();
-            let plan = diagnosis.plan.clone().unwrap_or_else(|| fixes::plan_of(&diagnosis));
+            let plan = &diagnosis.plan;
             let could_write = self.write_once(incident).await.is_ok();
-            self.follow_plan(incident, &plan, term).await?;
+            self.follow_plan(incident, plan, term).await?;
             self.dwell(2 * DWELL).await?;
             self.check_new_clusters(incident)?;
             if could_write && let Err(error) = self.try_writes(incident).await? {

@@ -4,9 +4,7 @@ use std::time::SystemTime;
 
 use retcd_go_format::time::parse_rfc3339;
 
-use super::KNOWS_HISTORIES;
 use super::timeline::Goal;
-use crate::programs;
 use crate::run::Run;
 use crate::run::backup_location::BackupLocation;
 use crate::run::commands::Output;
@@ -107,8 +105,7 @@ impl Run {
         flags: &[&str],
     ) -> Outcome<Output> {
         let mut args = [&["verify"], flags].concat();
-        if self.lineage != Lineage::Chain && programs::has_flag(&["backup", "verify"], "--cluster")
-        {
+        if self.lineage != Lineage::Chain {
             args.extend(["--cluster", history]);
         }
         self.inspect_backup(location, &args).await
@@ -125,9 +122,7 @@ impl Run {
             Lineage::Forked if output.is_success => "a restore chooses among forked histories",
             Lineage::Chain | Lineage::Unknown | Lineage::Forked => return asks,
         };
-        if *KNOWS_HISTORIES {
-            self.record(finding(summary, &output.stderr));
-        }
+        self.record(finding(summary, &output.stderr));
         asks
     }
 
@@ -141,8 +136,7 @@ impl Run {
         members: &[usize],
     ) -> Outcome<Vec<String>> {
         let mut args = location.restore_args();
-        let is_future = goal.point == Point::Future;
-        args.extend(goal.flag.clone().filter(|_| !is_future || *KNOWS_HISTORIES));
+        args.extend(goal.flag.clone());
         // The backup of a stopped cluster cannot show that it has the last deletion.
         if goal.point == Point::BeforeDelete && self.hosts[slot].affiliation == Affiliation::Main {
             args.push(ACCEPT_LOSS.to_owned());
@@ -152,7 +146,7 @@ impl Run {
             args.push(format!("--cluster={}", goal.checkpoint.history));
             output = self.create_data_dir(&args, slot, members).await?;
         }
-        if is_future && *KNOWS_HISTORIES {
+        if goal.point == Point::Future {
             if output.is_success || !output.stderr.contains(ACCEPT_LOSS) {
                 return Err(violated(NO_QUESTION, output.stderr));
             }
@@ -185,7 +179,7 @@ pub(super) fn restored_revision(output: &Output) -> Outcome<i64> {
 /// Requires that `backup verify` has predicted the revision of a restore.
 pub(super) fn expect_prediction(verified: &Output, history: &str, revision: i64) -> Outcome {
     let label = format!("cluster {history}: restorable up to revision ");
-    if !*KNOWS_HISTORIES || number_after(&verified.stderr, &label) == Some(revision) {
+    if number_after(&verified.stderr, &label) == Some(revision) {
         return Ok(());
     }
     let detail = format!("{revision} is restorable, and it says: {}", verified.stderr);

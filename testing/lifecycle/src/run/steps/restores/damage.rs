@@ -5,7 +5,6 @@
 
 use retcd_client::{Error, RpcError};
 
-use super::KNOWS_HISTORIES;
 use super::catalog::{NO_QUESTION, expect_prediction, restored_revision};
 use super::contents::{Contents, WRONG_STATE, read_keys};
 use super::timeline::Checkpoint;
@@ -90,7 +89,7 @@ impl Run {
                     &output.stderr,
                 );
             }
-            if reached.is_none() || !*KNOWS_HISTORIES {
+            if reached.is_none() {
                 return Ok(());
             }
             if !output.stderr.contains(ACCEPT_LOSS) {

@@ -24,14 +24,4 @@ mod rewind;
 mod timeline;
 mod two_clusters;
 
-use std::sync::LazyLock;
-
-use super::recovery::ACCEPT_LOSS;
-use crate::programs;
-
 pub(in crate::run) use catalog::Lineage;
-
-/// Whether the programs under test tell histories apart. Older releases are judged by their data,
-/// but not by their messages and refusals.
-static KNOWS_HISTORIES: LazyLock<bool> =
-    LazyLock::new(|| programs::has_flag(&["restore"], ACCEPT_LOSS));

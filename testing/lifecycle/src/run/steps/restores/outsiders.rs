@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use retcd_client::Get;
 
-use super::KNOWS_HISTORIES;
 use super::contents::{Contents, PULSE_KEY};
 use crate::run::commands::Output;
 use crate::run::host::{Affiliation, Bootstrap, State};
@@ -99,7 +98,7 @@ impl Run {
             }
             self.dwell(DWELL).await?;
         }
-        if *KNOWS_HISTORIES && must_exit {
+        if must_exit {
             self.expect_exit(slot, ANOTHER_HISTORY).await?;
         }
         self.pulse(voter).await?;

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::KNOWS_HISTORIES;
 use super::catalog::{Lineage, expect_prediction};
 use super::contents::WRONG_STATE;
 use super::timeline::Goal;
-use crate::programs;
 use crate::run::backup_location::{BackupLocation, Files};
 use crate::run::host::{Affiliation, State};
 use crate::run::steps::recovery::words;
@@ -29,11 +27,8 @@ impl Run {
             original.clone()
         };
         self.rehearse_goal(&location, &goal).await?;
-        if self.expected.total_bytes < HASHED_BYTES_MAX
-            && programs::has_flag(&["backup", "verify"], "--restore")
-        {
-            let has_max_lag = programs::has_flag(&["backup", "verify"], "--max-lag");
-            let flags = &["--restore", "--max-lag=1m"][..=usize::from(has_max_lag)];
+        if self.expected.total_bytes < HASHED_BYTES_MAX {
+            let flags = &["--restore", "--max-lag=1m"];
             // It fails until the first hash is recorded.
             self.until(PATIENCE, async |run| {
                 run.verify_backup(&original, &goal.checkpoint.history, flags).await?.expect()
@@ -96,7 +91,7 @@ impl Run {
             let is_right = output.stderr.contains(&lost)
                 && output.stdout.contains(&goal.checkpoint.history)
                 && output.is_success;
-            if *KNOWS_HISTORIES && !is_right {
+            if !is_right {
                 let summary = format!("`backup {command}` misreports an unreadable history");
                 self.record(finding(summary, output.stdout + &output.stderr));
             }

@@ -6,14 +6,13 @@ use retcd_client::api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_client::api::etcdserverpb::{AlarmRequest, AlarmType};
 use retcd_client::prost::Message;
 
-use super::KNOWS_HISTORIES;
 use super::catalog::Lineage;
 use super::contents::{PULSE_KEY, WRONG_STATE};
 use super::disks::copy_dir;
 use super::outsiders::ANOTHER_HISTORY;
 use super::timeline::{Checkpoint, Goal};
 use crate::run::host::{Affiliation, Bootstrap, Host, State, remove_dir};
-use crate::run::steps::recovery::{BUMP_FLAGS, BUMPS_BY_DEFAULT, words};
+use crate::run::steps::recovery::{BUMP_FLAGS, words};
 use crate::run::stop::{Answer, Outcome, require, unmet};
 use crate::run::{PATIENCE, Run};
 use crate::story::{Choice, Kind, Mishap, Pick, Point, Program, Source};
@@ -70,7 +69,7 @@ impl Run {
                 self.create_data_dir(&args, slot, &voters).await?.expect()?;
             }
         }
-        if with == Mishap::OldWal && had_history && *KNOWS_HISTORIES {
+        if with == Mishap::OldWal && had_history {
             self.cover(Choice::OldWal);
             copy_dir(&old_wal, &self.settings.wal_dir(&self.hosts[odd]));
             self.start_restored(&[odd], &voters);
@@ -148,7 +147,7 @@ impl Run {
     async fn snapshot_args(&mut self) -> Outcome<Vec<String>> {
         self.lineage.blur();
         let mut args = words(&["snapshot", "restore", &self.save_snapshot().await?]);
-        if self.rng.chance(50) || !*BUMPS_BY_DEFAULT {
+        if self.rng.chance(50) {
             args.extend(words(&BUMP_FLAGS));
         }
         Ok(args)

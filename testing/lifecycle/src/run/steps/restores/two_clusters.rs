@@ -2,12 +2,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::KNOWS_HISTORIES;
 use super::catalog::Lineage;
 use super::contents::WRONG_STATE;
 use super::outsiders::EXPOSURE;
 use super::timeline::{Checkpoint, Goal};
-use crate::programs;
 use crate::run::host::{Affiliation, State, remove_dir};
 use crate::run::steps::DWELL;
 use crate::run::steps::recovery::words;
@@ -38,15 +36,13 @@ impl Run {
         expected.expect(&self.contents_at(second).await?, WRONG_STATE, &name)?;
         self.lineage = Lineage::Forked;
         self.write_to_both(voter, second, EXPOSURE).await?;
-        if *KNOWS_HISTORIES {
-            self.await_detection(voter, second).await?;
-        }
+        self.await_detection(voter, second).await?;
         self.expect_everywhere(expected, DISTURBED).await?;
         let checkpoints = [self.write_round(1).await?, self.checkpoint_at(second).await?];
         expected.expect(&checkpoints[1].contents, DISTURBED, &name)?;
         for command in ["list", "verify"] {
             let output = self.inspect_backup(&location, &[command]).await?;
-            if *KNOWS_HISTORIES && !output.stderr.contains("at the same time") {
+            if !output.stderr.contains("at the same time") {
                 let summary = format!("`backup {command}` does not warn of two live clusters");
                 self.record(finding(summary, output.stdout + &output.stderr));
             }
@@ -121,7 +117,6 @@ impl Run {
     /// "Failover" in `docs/deploy/standby.md`, although the voters still run. With a fence the
     /// story continues with the new cluster, and otherwise with the old one.
     pub(in crate::run) async fn fail_over(&mut self, has_fence: bool) -> Outcome {
-        require(!has_fence || programs::has_flag(&["recover"], "--fence"), "`recover --fence`")?;
         let standby = self.ensure_observer().await?;
         self.cover(Choice::FailOver);
         let Checkpoint { contents: expected, revision: seen, .. } = self.write_round(0).await?;
