@@ -40,7 +40,6 @@ pub struct VacancyRequest {
     pub chosen: Option<u64>,
     /// For a host that waits for a learner slot: the kind of member that it will be. `None` if it replaces its own former
     /// member.
-    #[serde(default)]
     pub wanted: Option<MemberKind>,
 }
 

@@ -260,23 +260,15 @@ impl Task {
             tokio::time::sleep(RETRY_PAUSE).await;
             return Box::pin(self.fetch_from(source, url, offered)).await;
         }
-        let own::Opened { id, bytes, snapshot, rows, key_id } =
+        let own::Opened { id, bytes, snapshot, rows, .. } =
             decoded(&answer).map_err(Failed::Source)?;
         drop(caller);
         let message =
             Message { snapshot: Some(snapshot), context: Bytes::new(), ..offered.clone() };
         let index = snapshot_index(&message);
         if without_keys {
-            if rows.is_empty() {
-                self.close(url, id);
-                return Err(Failed::Source("its release does not support arbiters".to_owned()));
-            }
             self.files.save_rows(rows, index).await.map_err(Failed::Local)?;
             return Ok((message, answer.body().len() as u64));
-        }
-        if key_id != open.key_id {
-            self.close(url, id);
-            return Err(Failed::Source("its database is not encrypted".to_owned()));
         }
         let download = self.files.download(id, bytes, index).await.map_err(Failed::Local)?;
         let Download { offset, sender, saved } = download;

@@ -125,7 +125,7 @@ pub struct Opened {
     /// Sent to an arbiter instead of the file.
     #[prost(message, repeated, tag = "4")]
     pub rows: Vec<Row>,
-    /// The ID of the file's encryption key. A release without encryption sends none, and ignores the receiver's key.
+    /// The key ID of the [`Open`]. Only a receiver of 0.2.4 reads it.
     #[prost(fixed32, tag = "5")]
     pub key_id: u32,
 }
