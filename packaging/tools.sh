@@ -49,7 +49,8 @@ patroni_environment() {
 # Linters and validators: shellcheck, and a Python with the packages below.
 provide_checkers() {
   local key entry python_tools=(
-    "cyclonedx-python-lib[json-validation]==11.14.0" kubernetes-validate==1.37.0 mypy==2.5.0 ruff==0.17.8 types-PyYAML==6.0.12.20261230
+    "cyclonedx-python-lib[json-validation]==11.14.0" dnspython==2.9.2 kubernetes-validate==1.37.0
+    mypy==2.5.0 ruff==0.17.8 types-PyYAML==6.0.12.20261230
   )
   key=$({ python3 --version && echo "${python_tools[*]}"; } | digest)
   entry=$(cached "python-checkers-$key" python_environment "${python_tools[@]}")

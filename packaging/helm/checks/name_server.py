@@ -2,21 +2,20 @@
 
 import random
 import socket
-import struct
 import threading
 import time
 
+import dns.flags
+import dns.message
+import dns.rcode
+import dns.rrset
+from dns.rdatatype import PTR, A
 from network import NAME_SERVER
 
 # By name: addresses, or host names if the name is under in-addr.arpa.
 Records = dict[str, list[str]]
 
 MAX_DELAY_SECONDS = 5
-TYPE_A, TYPE_PTR, CLASS_IN = 1, 12, 1
-# A response, authoritative, recursion desired and available.
-RESPONSE_FLAGS, NXDOMAIN = 0x8580, 3
-HEADER_BYTES = 12
-POINTER_TO_QUESTION = 0xC000 | HEADER_BYTES
 
 
 class NameServer:
@@ -53,23 +52,17 @@ class NameServer:
                 continue
 
 
-def respond(query: bytes, records: Records) -> bytes:
-    """The format is that of RFC 1035, section 4.1."""
-    labels, offset = [], HEADER_BYTES
-    while length := query[offset]:
-        labels.append(query[offset + 1 : offset + 1 + length].decode().lower())
-        offset += 1 + length
-    (kind,) = struct.unpack_from("!H", query, offset + 1)
-    name = ".".join(labels)
-    has_kind = kind == (TYPE_PTR if name.endswith(".in-addr.arpa") else TYPE_A)
-    values = records.get(name, []) if has_kind else []
-    flags = RESPONSE_FLAGS if name in records else RESPONSE_FLAGS | NXDOMAIN
-    response = query[:2] + struct.pack("!5H", flags, 1, len(values), 0, 0) + query[HEADER_BYTES : offset + 5]
-    for value in random.sample(values, len(values)):
-        data = socket.inet_aton(value) if kind == TYPE_A else encode_name(value)
-        response += struct.pack("!3HIH", POINTER_TO_QUESTION, kind, CLASS_IN, 0, len(data)) + data
-    return response
-
-
-def encode_name(name: str) -> bytes:
-    return b"".join(bytes([len(label)]) + label.encode() for label in [*name.split("."), ""])
+def respond(packet: bytes, records: Records) -> bytes:
+    query = dns.message.from_wire(packet)
+    question = query.question[0]
+    name = question.name.to_text(omit_final_dot=True).lower()
+    response = dns.message.make_response(query, recursion_available=True)
+    response.flags |= dns.flags.AA
+    kind = PTR if name.endswith(".in-addr.arpa") else A
+    if name not in records:
+        response.set_rcode(dns.rcode.NXDOMAIN)
+    elif question.rdtype == kind and records[name]:
+        values = [f"{value}." if kind == PTR else value for value in records[name]]
+        response.answer.append(dns.rrset.from_text_list(question.name, 0, "IN", kind, values))
+    # This shuffles the records.
+    return response.to_wire()
