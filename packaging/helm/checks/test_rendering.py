@@ -122,8 +122,9 @@ class Rendering(unittest.TestCase):
 
     def test_a_restored_or_existing_cluster_is_never_founded(self) -> None:
         for values, is_forbidden in (("restore.from=s3://a", True), ("initialClusterState=existing", True), ("replicaCount=5", False)):
-            addresses = one(render(f"--set={values}"), "ConfigMap", "-members")["data"]["ETCD_JOIN"].split(",")
-            self.assertEqual(len(addresses), 5 + is_forbidden)
+            data = one(render(f"--set={values}"), "ConfigMap", "-members")["data"]
+            self.assertEqual(len(data["ETCD_JOIN"].split(",")), 5)
+            self.assertEqual(data.get("ETCD_CLUSTER_ID"), "any" if is_forbidden else None)
 
     def test_jobs_are_no_members(self) -> None:
         objects = render(f"--values={VALUES}/everything.yaml")

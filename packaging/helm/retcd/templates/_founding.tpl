@@ -2,18 +2,17 @@
 Which pod may found a cluster.
 
 A pod with data ignores all this. One without data asks the addresses in ETCD_JOIN, and joins the cluster that it finds. Pod 0 founds
-one only if ALL addresses answer that they have no data either. ETCD_CLUSTER_ID forbids that. Images of older releases ignore it,
-and are stopped by one address that never answers.
+one only if ALL addresses answer that they have no data either. ETCD_CLUSTER_ID forbids that.
 
   ConfigMap           made                                        ETCD_JOIN
   FULLNAME-members    with the release                            all pods; nothing for a single member, which founds alone
-  FULLNAME-founded    by a hook, once the cluster has answered    all five possible pods, and an address that does not exist
+  FULLNAME-founded    by a hook, once the cluster has answered    all five possible pods
 
 The second one overrides the first. Containers read both when they start, so a change of size restarts no pod.
 */}}
 
 {{- define "retcd.neverFound" -}}
-ETCD_JOIN: {{ include "retcd.urls" (list . "peer" (until 5)) }},{{ include "retcd.url" (list . "peer" "never-found-a-second-cluster") }}
+ETCD_JOIN: {{ include "retcd.urls" (list . "peer" (until 5)) }}
 ETCD_INITIAL_CLUSTER: ""
 ETCD_CLUSTER_ID: any
 {{- end }}
