@@ -106,37 +106,10 @@ fn to_json(node: Node) -> serde_json::Value {
     }
 }
 
-/// UTF-8, or UTF-16 with a byte-order mark; line ends become line feeds.
+/// YAML 1.1 has three more line breaks than the parser's 1.2.
 fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-        text.ok_or_else(|| "the file begins as UTF-16 and is not".to_owned())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            let text = str::from_utf8(rest).map_err(|error| {
-                let before = str::from_utf8(&rest[..error.valid_up_to()]).unwrap_or_default();
-                let line = 1 + before.matches('\n').count();
-                format!("line {line} is not UTF-8: save the file in that encoding")
-            })?;
-            text.to_owned()
-        }
-    };
-    let text = text.replace("\r\n", "\n").replace(['\r', '\u{85}', '\u{2028}', '\u{2029}'], "\n");
-    // The parser takes a null character for the end of the text.
-    match text.find(|c: char| c.is_ascii_control() && c != '\n' && c != '\t') {
-        None => Ok(text),
-        Some(at) => {
-            let line = 1 + text[..at].matches('\n').count();
-            Err(format!(
-                "line {line} has a control character, as in UTF-16 without a byte-order mark"
-            ))
-        }
-    }
+    let text = retcd_text::decode(bytes).map_err(|error| error.to_string())?;
+    Ok(text.replace(['\u{85}', '\u{2028}', '\u{2029}'], "\n"))
 }
 
 struct Reader<'a> {

@@ -89,9 +89,9 @@ impl AuthFile {
     /// # Errors
     /// The file or one of its password files cannot be read, or is not valid.
     pub fn read(path: &Path) -> Result<Self, AuthFileError> {
-        let text = read_text(path)?;
-        let file = Self::parse(&text, path.parent().unwrap_or(path));
-        file.map_err(|error| AuthFileError::new(format!("{}: {error}", path.display())))
+        let bytes = std::fs::read(path).map_err(|error| in_file(path, error))?;
+        let text = retcd_text::decode(&bytes).map_err(|error| in_file(path, error))?;
+        Self::parse(&text, path.parent().unwrap_or(path)).map_err(|error| in_file(path, error))
     }
 
     /// A user with a role that is neither root, nor in the file, nor among `existing`, and that role.
@@ -192,36 +192,24 @@ impl UserEntry {
     }
 }
 
-/// The content of a password file, without a byte order mark and trailing line breaks.
-pub fn password_in_file(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
+/// The text of a password file, without trailing line breaks.
+pub fn password_in_file(bytes: &[u8]) -> Result<String, retcd_text::Error> {
+    Ok(retcd_text::decode(bytes)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// The only line of the file.
 fn read_password(path: &Path) -> Result<String, AuthFileError> {
-    let text = read_text(path)?;
-    let line = password_in_file(&text);
+    let bytes = std::fs::read(path).map_err(|error| in_file(path, error))?;
+    let line = password_in_file(&bytes).map_err(|error| in_file(path, error))?;
     if line.contains(['\r', '\n']) {
-        return Err(AuthFileError::new(format!(
-            "{}: a password file has only one line",
-            path.display()
-        )));
+        return Err(in_file(path, "a password file has only one line"));
     }
     if line.is_empty() || line.len() > PASSWORD_BYTES_MAX {
-        let path = path.display();
-        return Err(AuthFileError::new(format!(
-            "{path}: a password has 1 to {PASSWORD_BYTES_MAX} bytes"
-        )));
+        return Err(in_file(path, format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes")));
     }
-    Ok(line.to_owned())
+    Ok(line)
 }
 
-fn read_text(path: &Path) -> Result<String, AuthFileError> {
-    let refusal = |reason: &dyn std::fmt::Display| {
-        AuthFileError::new(format!("{}: {reason}", path.display()))
-    };
-    let bytes = std::fs::read(path).map_err(|error| refusal(&error))?;
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| refusal(&"the file must be saved as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+fn in_file(path: &Path, reason: impl std::fmt::Display) -> AuthFileError {
+    AuthFileError(format!("{}: {reason}", path.display()))
 }

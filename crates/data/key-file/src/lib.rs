@@ -13,7 +13,6 @@
 //! many JSON tools round large numbers.
 
 mod read;
-mod text;
 mod write;
 
 #[cfg(test)]

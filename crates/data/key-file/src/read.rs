@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::io::Read;
+use std::io::{self, BufReader, Read};
 
 use base64::Engine;
 use base64::alphabet::STANDARD;
@@ -15,7 +15,6 @@ use bytes::Bytes;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-use crate::text::Text;
 use crate::{Header, Record};
 
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -59,7 +58,9 @@ pub fn read(
         has_values: false,
         base64_votes: Some(0),
     };
-    let mut parser = serde_json::Deserializer::from_reader(Text::new(input, &line));
+    let text = BufReader::new(retcd_text::decode_stream(input)).bytes();
+    let text = LineCounter { text, line: &line, is_line_ended: false };
+    let mut parser = serde_json::Deserializer::from_reader(text);
     let parsed = loop {
         let step = match parser.end() {
             Ok(()) => break file.finish(),
@@ -83,6 +84,30 @@ fn describe(error: &serde_json::Error) -> String {
             format!("invalid JSON in column {}: {reason}", error.column())
         }
         reason => reason.replace(char::is_control, "\u{fffd}"),
+    }
+}
+
+/// Passes the text to the JSON parser, which requests one byte per call.
+struct LineCounter<'a, R> {
+    text: io::Bytes<R>,
+    /// The line of the last byte that was read, from 1.
+    line: &'a Cell<u64>,
+    is_line_ended: bool,
+}
+
+impl<R: Read> Read for LineCounter<'_, R> {
+    #[inline]
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(first) = buffer.first_mut() else { return Ok(0) };
+        let Some(byte) = self.text.next().transpose()? else { return Ok(0) };
+        self.line.set(self.line.get() + u64::from(self.is_line_ended));
+        if byte == 0 {
+            return Err(io::Error::other(
+                "a null character, as in UTF-16 without a byte order mark: save the file as UTF-8",
+            ));
+        }
+        (*first, self.is_line_ended) = (byte, byte == b'\n');
+        Ok(1)
     }
 }
 

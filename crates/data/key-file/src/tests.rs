@@ -59,7 +59,6 @@ fn files_are_read_as_people_save_them() {
         marked.clone().into_bytes(),
         utf16(&marked, u16::to_le_bytes),
         utf16(&marked, u16::to_be_bytes),
-        utf16(EXPORT, u16::to_le_bytes),
         format!("\n{}", EXPORT.replace('\n', "\n \n")).into(),
         EXPORT.trim_end().into(),
         EXPORT.replace("\"key\"", "\"Key\"").replace(":3}", ":3.0}").into(),
@@ -74,7 +73,8 @@ fn files_are_read_as_people_save_them() {
 fn characters_of_utf16_may_span_chunks() {
     for padding in ["", " "] {
         let text = format!(r#"{padding}{{"key":"k","value":"{}"}}"#, "🦀".repeat(40_000));
-        assert_eq!(parse(utf16(&text, u16::to_le_bytes)).unwrap(), parse(&text).unwrap());
+        let marked = utf16(&format!("\u{feff}{text}"), u16::to_le_bytes);
+        assert_eq!(parse(marked).unwrap(), parse(&text).unwrap());
     }
 }
 
@@ -116,9 +116,18 @@ fn errors_name_the_line_and_the_cause() {
     }
     let outside = parse(EXPORT.replace("app/c", "other")).unwrap_err();
     assert_eq!(outside, "line 4: the key is not under the prefix in the header");
-    let mut damaged = utf16(&format!("{first}{{"), u16::to_le_bytes);
-    damaged.extend([0, 0xd8, b'x', 0]);
-    assert_eq!(parse(damaged).unwrap_err(), "line 3: the UTF-16 text is cut or damaged");
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let error = parse(utf16(EXPORT, unit)).unwrap_err();
+        assert!(error.starts_with("line 1: a null character, as in UTF-16"), "{error}");
+    }
+}
+
+#[test]
+fn a_lone_surrogate_becomes_the_replacement_character() {
+    let [before, after] =
+        ["\u{feff}{\"key\":\"k\",\"value\":\"", "\"}"].map(|it| utf16(it, u16::to_le_bytes));
+    let (_, records) = parse([before, vec![0, 0xd8], after].concat()).unwrap();
+    assert_eq!(records, [record("k", "\u{fffd}", 0, 0)]);
 }
 
 #[test]

@@ -57,10 +57,9 @@ pub(crate) fn prompt_for_new(user: &str) -> Result<String, Failure> {
     Ok(password)
 }
 
-/// Reads a line from stdin, for scripts, without a byte order mark and surrounding white space.
+/// Reads a line from stdin, for scripts, without surrounding white space.
 pub(crate) fn read_from_stdin() -> Result<String, Failure> {
-    let line = read_line(&mut std::io::stdin().lock(), false)?;
-    Ok(line.trim_start_matches('\u{feff}').trim().to_owned())
+    Ok(read_line(&mut std::io::stdin().lock(), false)?.trim().to_owned())
 }
 
 fn read_line(input: &mut impl Read, is_edited: bool) -> Result<String, Failure> {
@@ -81,7 +80,7 @@ fn read_line(input: &mut impl Read, is_edited: bool) -> Result<String, Failure> 
     if !is_edited && line.last() == Some(&b'\r') {
         line.pop();
     }
-    String::from_utf8(line).map_err(|_| failed("the password is not UTF-8"))
+    retcd_text::decode(&line).map(String::from).map_err(|_| failed("the password is not UTF-8"))
 }
 
 /// Removes the last letter, with all its bytes.
@@ -111,6 +110,8 @@ mod tests {
         assert_eq!(read("half\u{4}", true), Ok("half".to_owned()));
         assert_eq!(read("x\u{3}\n", true), Err(failed("interrupted")));
         assert_eq!(read("a\u{7f}b\r\n", false), Ok("a\u{7f}b".to_owned()));
+        assert_eq!(read("\u{feff}a\n", false), Ok("a".to_owned()));
+        assert_eq!(read("a\0\n\0", false), Err(failed("the password is not UTF-8")));
         assert_eq!(read("", false), Ok(String::new()));
     }
 }

@@ -328,10 +328,13 @@ fn log_in(
         runtime.block_on(limited.log_in_now()).map(|()| user)
     };
     // Kubernetes puts the file of a Secret into a variable as it is.
-    let line = retcd_tokens::auth_file::password_in_file(&credentials.password);
+    let line = retcd_tokens::auth_file::password_in_file(credentials.password.as_bytes());
     match log_in_with(&credentials.password) {
-        Err(Error::Rpc(retcd_client::RpcError::AuthFailed)) if line != credentials.password => {
-            log_in_with(line)
+        Err(Error::Rpc(retcd_client::RpcError::AuthFailed))
+            if let Ok(line) = line
+                && line != credentials.password =>
+        {
+            log_in_with(&line)
         }
         user => user,
     }

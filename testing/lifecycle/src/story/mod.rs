@@ -43,7 +43,7 @@ pub(crate) struct Story {
 
 impl Story {
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let read = || std::fs::read_to_string(path)?.parse();
+        let read = || retcd_text::decode(&std::fs::read(path)?)?.parse();
         read().with_context(|| format!("cannot read the story {}", path.display()))
     }
 
@@ -104,8 +104,8 @@ impl Story {
 
 /// The lines of a file without their comments, unless that leaves them empty, with their numbers.
 pub(crate) fn content_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines = text.trim_start_matches('\u{feff}').lines();
-    let lines = lines.map(|line| line.split_once('#').map_or(line, |(content, _)| content).trim());
+    let lines =
+        text.lines().map(|line| line.split_once('#').map_or(line, |(content, _)| content).trim());
     (1..).zip(lines).filter(|(_, line)| !line.is_empty())
 }
 
@@ -124,8 +124,7 @@ mod tests {
     #[test]
     fn line_ends_and_spaces_do_not_matter() {
         let plain: Story = "seed 1\nsetup 1-member\nfail host=0 by=kill\n".parse().unwrap();
-        let odd =
-            "\u{feff}# a comment\r\nseed\t1\r\n\r\n setup  1-member \r\nfail by=kill  host=0 # why";
+        let odd = "# a comment\r\nseed\t1\r\n\r\n setup  1-member \r\nfail by=kill  host=0 # why";
         assert_eq!(odd.parse::<Story>().unwrap(), plain);
     }
 

@@ -158,7 +158,7 @@ pub fn parse_keys(content: &[u8]) -> Option<KeyList> {
 }
 
 fn parse_text(content: &[u8]) -> Option<KeyList> {
-    let text = std::str::from_utf8(content).ok()?.trim_start_matches('\u{feff}');
+    let text = retcd_text::decode(content).ok()?;
     let lines = text.lines().filter_map(|line| line.split('#').next()).map(str::trim);
     let mut lines = lines.filter(|line| !line.is_empty()).peekable();
     lines.peek()?;
@@ -198,6 +198,12 @@ mod tests {
             assert_eq!(parse_keys(text.as_bytes()), one, "{text:?}");
         }
         assert_eq!(parse_keys(&[0xfb; KEY_BYTES]), one);
+        let utf16 =
+            format!("\u{feff}{hex}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+        assert_eq!(parse_keys(&utf16), one);
+        assert_eq!(parse_keys(&utf16[2..]), None);
+        let binary = &utf16[..KEY_BYTES];
+        assert_eq!(parse_keys(binary).unwrap().keys, [binary], "a key may begin like a mark");
         let off = parse_keys(format!("None\n{hex}").as_bytes()).unwrap();
         assert_eq!((off.keys.len(), off.encrypts), (1, false));
         for text in ["", "# nothing", "password", &hex[1..], &format!("{hex}\nnone")] {

@@ -81,9 +81,8 @@ impl Context {
     }
 
     fn parse(content: &[u8]) -> Result<Self, String> {
-        let text = str::from_utf8(content).ok().filter(|text| !text.contains('\0'));
-        let text = text.ok_or("the file is UTF-16 or in another encoding: save it as UTF-8")?;
-        let json = serde_json::from_str(text.trim_start_matches('\u{feff}'));
+        let text = retcd_text::decode(content).map_err(|error| error.to_string())?;
+        let json = serde_json::from_str(&text);
         let Value::Object(fields) = json.map_err(|error| format!("invalid JSON: {error}"))? else {
             return Err("the file must hold a JSON object".to_owned());
         };
@@ -180,7 +179,7 @@ mod tests {
         let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
         let with = |field: &str| format!(r#"{{"endpoints": "a", {field}}}"#).into_bytes();
         for (content, cause) in [
-            (utf16("\u{feff}{}"), "UTF-16"),
+            (utf16("\u{feff}{}"), "needs --endpoints"),
             (utf16("{}"), "UTF-16"),
             (with("\n"), "trailing comma at line 2"),
             (br#""s3cret""#.to_vec(), "a JSON object"),

@@ -76,8 +76,8 @@ fn run_password_command(line: &str) -> Result<String, String> {
     if !output.status.success() {
         return Err(format!("has failed: {}", output.status));
     }
-    let text = String::from_utf8(output.stdout).map_err(|_| "did not print UTF-8")?;
-    let password = password_in_file(text.lines().next().unwrap_or_default());
+    let text = password_in_file(&output.stdout).map_err(|_| "did not print UTF-8")?;
+    let password = text.lines().next().unwrap_or_default();
     if password.is_empty() {
         return Err("printed no password in its first line".to_owned());
     }
