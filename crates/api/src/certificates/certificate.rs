@@ -5,6 +5,8 @@
 
 use std::ops::RangeInclusive;
 
+use tokio_rustls::rustls::pki_types::alg_id;
+
 use crate::certificates::algorithms::{canonical_signature_algorithm, is_valid_key};
 use crate::certificates::constraints::Constraints;
 use crate::certificates::der::{
@@ -29,16 +31,19 @@ pub struct Certificate {
     /// Names are compared as they are written, byte by byte.
     pub(super) issuer: Vec<u8>,
     pub(super) subject: Vec<u8>,
-    pub(super) key: PublicKey,
+    /// The subject's key.
+    pub key: PublicKey,
     pub(super) signature: Signature,
     pub(super) extensions: Extensions,
 }
 
 /// The key that a certificate belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PublicKey {
-    pub(super) algorithm: Vec<u8>,
-    pub(super) bits: Vec<u8>,
+pub struct PublicKey {
+    /// The content of its algorithm identifier, which includes the curve.
+    pub algorithm: Vec<u8>,
+    /// The key in the encoding of its algorithm.
+    pub bits: Vec<u8>,
     /// Both, as they stand in the certificate.
     pub(super) info: Vec<u8>,
 }
@@ -202,6 +207,17 @@ impl Certificate {
 }
 
 impl PublicKey {
+    /// Reads a `SubjectPublicKeyInfo`. None if it or its key is malformed.
+    pub fn from_der(der: &[u8]) -> Option<Self> {
+        Self::read(Elements(der).expect_tag(SEQUENCE)?)
+    }
+
+    /// Reads an RSA key in PKCS #1, which has no algorithm identifier.
+    pub fn from_pkcs1(der: &[u8]) -> Option<Self> {
+        let algorithm = element(SEQUENCE, &alg_id::RSA_ENCRYPTION);
+        Self::read(&[algorithm, element(BIT_STRING, &[&[0], der].concat())].concat())
+    }
+
     pub(super) fn read(info: &[u8]) -> Option<Self> {
         let mut parts = Elements(info);
         let algorithm = parts.expect_tag(SEQUENCE)?.to_vec();

@@ -3,14 +3,14 @@
 // Tags, with the bits for class and construction.
 pub(crate) const BOOLEAN: u8 = 0x01;
 /// A number.
-pub const INTEGER: u8 = 0x02;
+pub(crate) const INTEGER: u8 = 0x02;
 /// Bits, such as a key or a signature.
-pub const BIT_STRING: u8 = 0x03;
+pub(crate) const BIT_STRING: u8 = 0x03;
 /// Bytes.
-pub const OCTET_STRING: u8 = 0x04;
+pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OID: u8 = 0x06;
 /// Elements in a fixed order.
-pub const SEQUENCE: u8 = 0x30;
+pub(crate) const SEQUENCE: u8 = 0x30;
 /// Elements in any order.
 pub(crate) const SET: u8 = 0x31;
 /// Of a certificate.
@@ -18,7 +18,7 @@ pub(crate) const VERSION: u8 = 0xa0;
 
 /// Elements of DER, one after the other. Ends at what is none: [`Self::is_at_end`] tells whether it has read everything.
 #[derive(Debug, Clone)]
-pub struct Elements<'a>(pub &'a [u8]);
+pub(crate) struct Elements<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Iterator for Elements<'a> {
     /// Tag and content.
@@ -51,12 +51,12 @@ impl<'a> Iterator for Elements<'a> {
 
 impl<'a> Elements<'a> {
     /// The content of the next element, which must have this tag.
-    pub fn expect_tag(&mut self, tag: u8) -> Option<&'a [u8]> {
+    pub(crate) fn expect_tag(&mut self, tag: u8) -> Option<&'a [u8]> {
         self.next().filter(|(found, _)| *found == tag).map(|(_, content)| content)
     }
 
     /// As [`Self::expect_tag`], but what has another tag is left for later.
-    pub fn skip_tag(&mut self, tag: u8) -> Option<&'a [u8]> {
+    pub(crate) fn skip_tag(&mut self, tag: u8) -> Option<&'a [u8]> {
         let mut ahead = self.clone();
         let content = ahead.expect_tag(tag)?;
         *self = ahead;
@@ -88,7 +88,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Whether all of it has been read.
-    pub fn is_at_end(&self) -> bool {
+    pub(crate) fn is_at_end(&self) -> bool {
         self.0.is_empty()
     }
 }
@@ -98,7 +98,7 @@ fn arcs(oid: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The bytes of a bit string. None if it does not end with a whole byte.
-pub fn bits(content: &[u8]) -> Option<&[u8]> {
+pub(crate) fn bits(content: &[u8]) -> Option<&[u8]> {
     content.split_first().filter(|(unused, _)| **unused == 0).map(|(_, bytes)| bytes)
 }
 

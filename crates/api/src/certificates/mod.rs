@@ -10,7 +10,7 @@ mod authorities;
 mod certificate;
 mod chain;
 mod constraints;
-pub mod der;
+mod der;
 mod files;
 mod go_errors;
 mod identity;
@@ -30,7 +30,7 @@ mod time;
 mod uri;
 
 pub use authorities::Authorities;
-pub use certificate::{Certificate, Purpose};
+pub use certificate::{Certificate, PublicKey, Purpose};
 #[doc(hidden)]
 pub use files::read_file;
 #[doc(hidden)]

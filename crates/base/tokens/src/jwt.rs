@@ -16,13 +16,11 @@ use aws_lc_rs::{error::KeyRejected, hmac};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use parking_lot::RwLock;
-use retcd_api::certificates::{load_error, pem, provider};
+use retcd_api::certificates::{Certificate, PublicKey, load_error, pem, provider};
 use retcd_api::error::RpcError;
 use serde_json::{Value, json};
-use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::pki_types::{PrivateKeyDer, alg_id};
 use tokio_rustls::rustls::{SignatureScheme, sign};
-
-use super::der;
 
 /// The most verified tokens that are remembered, and the longest. A full cache is emptied.
 const VERIFIED_TOKENS_MAX: usize = 4096;
@@ -138,12 +136,7 @@ struct Claims {
 
 enum Key {
     Secret(hmac::Key),
-    Public(PublicKey, Option<PrivateKey>),
-}
-
-struct PublicKey {
-    family: Family,
-    bytes: Vec<u8>,
+    Pair { family: Family, public: Vec<u8>, private: Option<PrivateKey> },
 }
 
 enum PrivateKey {
@@ -194,7 +187,7 @@ impl Signer {
     fn signature(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let pair = match &self.key {
             Key::Secret(key) => return Ok(hmac::sign(key, message).as_ref().to_vec()),
-            Key::Public(_, pair) => pair.as_ref().ok_or(Error::VerifyOnly)?,
+            Key::Pair { private, .. } => private.as_ref().ok_or(Error::VerifyOnly)?,
         };
         match pair {
             PrivateKey::Rsa(signer, _) => signer.sign(message).map_err(|_| Error::Sign),
@@ -234,8 +227,8 @@ impl Signer {
         let signature = BASE64.decode(signature).ok()?;
         match &self.key {
             Key::Secret(key) => hmac::verify(key, message.as_bytes(), &signature).ok()?,
-            Key::Public(PublicKey { family, bytes }, _) => {
-                family.verify(bytes, message.as_bytes(), &signature)?;
+            Key::Pair { family, public, .. } => {
+                family.verify(public, message.as_bytes(), &signature)?;
             }
         }
         let claims = parse(claims)?;
@@ -285,45 +278,46 @@ fn hmac_algorithm(method: Method) -> Option<hmac::Algorithm> {
 /// Reads the keys of a method with a key pair. The private key is optional, the public key may be derived from it.
 fn key_pair(options: &Options) -> Result<Key, Error> {
     use signature as s;
-    let family = match options.method {
-        Method::Rs256 => Family::Rsa(SignatureScheme::RSA_PKCS1_SHA256),
-        Method::Rs384 => Family::Rsa(SignatureScheme::RSA_PKCS1_SHA384),
-        Method::Rs512 => Family::Rsa(SignatureScheme::RSA_PKCS1_SHA512),
-        Method::Ps256 => Family::Rsa(SignatureScheme::RSA_PSS_SHA256),
-        Method::Ps384 => Family::Rsa(SignatureScheme::RSA_PSS_SHA384),
-        Method::Ps512 => Family::Rsa(SignatureScheme::RSA_PSS_SHA512),
-        Method::Es256 => {
-            Family::Ecdsa(&s::ECDSA_P256_SHA256_FIXED_SIGNING, &s::ECDSA_P256_SHA256_FIXED)
+    let rsa = |scheme| (Family::Rsa(scheme), alg_id::RSA_ENCRYPTION);
+    let (family, algorithm) = match options.method {
+        Method::Rs256 => rsa(SignatureScheme::RSA_PKCS1_SHA256),
+        Method::Rs384 => rsa(SignatureScheme::RSA_PKCS1_SHA384),
+        Method::Rs512 => rsa(SignatureScheme::RSA_PKCS1_SHA512),
+        Method::Ps256 => rsa(SignatureScheme::RSA_PSS_SHA256),
+        Method::Ps384 => rsa(SignatureScheme::RSA_PSS_SHA384),
+        Method::Ps512 => rsa(SignatureScheme::RSA_PSS_SHA512),
+        Method::Es256 => (
+            Family::Ecdsa(&s::ECDSA_P256_SHA256_FIXED_SIGNING, &s::ECDSA_P256_SHA256_FIXED),
+            alg_id::ECDSA_P256,
+        ),
+        Method::Es384 => (
+            Family::Ecdsa(&s::ECDSA_P384_SHA384_FIXED_SIGNING, &s::ECDSA_P384_SHA384_FIXED),
+            alg_id::ECDSA_P384,
+        ),
+        Method::Es512 => (
+            Family::Ecdsa(&s::ECDSA_P521_SHA512_FIXED_SIGNING, &s::ECDSA_P521_SHA512_FIXED),
+            alg_id::ECDSA_P521,
+        ),
+        Method::EdDsa | Method::Hs256 | Method::Hs384 | Method::Hs512 => {
+            (Family::Ed25519, alg_id::ED25519)
         }
-        Method::Es384 => {
-            Family::Ecdsa(&s::ECDSA_P384_SHA384_FIXED_SIGNING, &s::ECDSA_P384_SHA384_FIXED)
-        }
-        Method::Es512 => {
-            Family::Ecdsa(&s::ECDSA_P521_SHA512_FIXED_SIGNING, &s::ECDSA_P521_SHA512_FIXED)
-        }
-        Method::EdDsa | Method::Hs256 | Method::Hs384 | Method::Hs512 => Family::Ed25519,
     };
     let private = |path| family.private(&read(path)?).map_err(|reason| unusable(path, &reason));
     let private = options.private_key.as_deref().map(private).transpose()?;
     let public = |path| {
         let key = public_key(&read(path)?).ok_or_else(|| unusable(path, "no public key"))?;
-        let is_of_type = match family {
-            Family::Rsa(_) => key.len() > 32 && key.starts_with(&[0x30]),
-            Family::Ecdsa(..) => key.len() > 32 && !key.starts_with(&[0x30]),
-            Family::Ed25519 => key.len() == 32,
-        };
-        is_of_type
-            .then_some(key)
+        (key.algorithm == *algorithm)
+            .then_some(key.bits)
             .ok_or_else(|| unusable(path, "its type does not fit the sign method"))
     };
     let public = options.public_key.as_deref().map(public).transpose()?;
     let of_private = private.as_ref().map(PrivateKey::public);
-    let bytes = match (public, of_private) {
+    let public = match (public, of_private) {
         (None, None) => return Err(Error::NoKey),
         (Some(public), Some(own)) if public != own => return Err(Error::KeysDiffer),
         (Some(bytes), _) | (None, Some(bytes)) => bytes,
     };
-    Ok(Key::Public(PublicKey { family, bytes }, private))
+    Ok(Key::Pair { family, public, private })
 }
 
 fn unusable(path: &Path, reason: &str) -> Error {
@@ -380,10 +374,10 @@ fn rsa_key(key: PrivateKeyDer<'static>, scheme: SignatureScheme) -> Result<Priva
         .key_provider
         .load_private_key(key)
         .map_err(|error| format!("{}; an RSA key needs at least 1024 bits", load_error(&error)))?;
-    let public = key.public_key().and_then(|info| der::public_key(&info).map(<[u8]>::to_vec));
+    let public = key.public_key().and_then(|info| PublicKey::from_der(&info));
     let pair = key.choose_scheme(&[scheme]).zip(public);
     let (signer, public) = pair.ok_or("its type or size does not fit the sign method")?;
-    Ok(PrivateKey::Rsa(signer, public))
+    Ok(PrivateKey::Rsa(signer, public.bits))
 }
 
 impl PrivateKey {
@@ -397,11 +391,11 @@ impl PrivateKey {
 }
 
 /// Parses a public key file, which may have a certificate. The PEM label does not count.
-fn public_key(text: &[u8]) -> Option<Vec<u8>> {
-    let forms = [der::public_key, der::certified_key, der::rsa_public_key];
-    let key =
-        |block: &pem::Block| forms.iter().find_map(|form| form(&block.der).map(<[u8]>::to_vec));
-    pem::blocks(text).iter().find_map(key)
+fn public_key(text: &[u8]) -> Option<PublicKey> {
+    pem::blocks(text).iter().find_map(|pem::Block { der, .. }| {
+        let certified = || Some(Certificate::read(der)?.key);
+        PublicKey::from_der(der).or_else(certified).or_else(|| PublicKey::from_pkcs1(der))
+    })
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
@@ -464,6 +458,29 @@ mod tests {
         assert!(matches!(signer("ES256", None, None), Err(Error::NoKey)));
         assert!(matches!(signer("RS256", None, Some(&b)), Err(Error::Key { .. })));
         assert!(matches!(signer("ES256", None, Some(Path::new("/none"))), Err(Error::Read { .. })));
+    }
+
+    #[test]
+    fn a_public_key_must_have_the_algorithm_and_curve_of_the_method() {
+        let keys = TestKeys::new();
+        for (method, name) in
+            [("ES256", "p384"), ("ES256", "rsa"), ("RS256", "p256"), ("EdDSA", "p256")]
+        {
+            let error = signer(method, Some(&keys.path(name, "crt")), None).unwrap_err();
+            assert!(error.to_string().ends_with("does not fit the sign method"), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_rsa_public_key_may_be_in_pkcs1() {
+        let keys = TestKeys::new();
+        let [public, private] = ["pub", "key"].map(|kind| keys.path("rsa", kind));
+        assert_eq!(public_key(&read(&private).unwrap()), None);
+        let pkcs1 = base64::prelude::BASE64_STANDARD
+            .encode(public_key(&read(&public).unwrap()).unwrap().bits);
+        let text = format!("-----BEGIN RSA PUBLIC KEY-----\n{pkcs1}\n-----END RSA PUBLIC KEY-----");
+        fs::write(&public, text).unwrap();
+        signer("RS256", Some(&public), Some(&private)).unwrap();
     }
 
     #[test]

@@ -7,7 +7,6 @@
 
 pub mod auth_file;
 mod auth_token;
-mod der;
 mod jwt;
 mod password_hasher;
 
