@@ -3,15 +3,10 @@
 //! `yes` and `off` are booleans there, `010` is eight and `1_000` a thousand. A [`Scalar`] keeps its text beside that
 //! meaning, as a setting may want the one or the other: a member can be called `0123` or `on`.
 
-use std::collections::HashMap;
+use std::fmt;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD as BASE64;
-use granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
-use retcd_go_format::number;
-
-/// More than any configuration has; aliases of aliases would make any number.
-const NODES_MAX: usize = 100_000;
+use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess};
+use serde_saphyr::{DuplicateKeyPolicy, MergeKeyPolicy, NonFiniteFloatPolicy, Spanned};
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Node {
@@ -33,8 +28,6 @@ pub(super) enum Meaning {
     Bool(bool),
     Integer(i128),
     Float(f64),
-    /// The key `<<`.
-    Merge,
     /// Quoted, or nothing else.
     Text,
 }
@@ -58,31 +51,13 @@ impl Map {
 /// The documents after the first, up to any error. Go never reads them.
 pub(super) fn later_documents(bytes: &[u8]) -> Vec<Node> {
     let text = decode(bytes).unwrap_or_default();
-    let mut reader =
-        Reader { events: Parser::new_from_str(&text), anchors: HashMap::new(), nodes: 0 };
-    let documents = std::iter::from_fn(|| {
-        while !matches!(reader.next().ok()?, Event::DocumentStart { .. }) {}
-        reader.next().and_then(|event| reader.node(event)).ok()
-    });
-    documents.skip(1).collect()
+    documents(&text).map_while(Result::ok).skip(1).collect()
 }
 
 /// Reads the first document; none if it is empty.
 pub(super) fn read(bytes: &[u8]) -> Result<Option<Node>, String> {
-    let text = decode(bytes)?;
-    let mut reader =
-        Reader { events: Parser::new_from_str(&text), anchors: HashMap::new(), nodes: 0 };
-    loop {
-        match reader.next()? {
-            Event::StreamEnd { .. } | Event::DocumentEnd { .. } => return Ok(None),
-            Event::StreamStart { .. } | Event::DocumentStart { .. } => {}
-            event => {
-                let root = reader.node(event)?;
-                let is_null = matches!(&root, Node::Scalar(root) if root.meaning == Meaning::Null);
-                return Ok((!is_null).then_some(root));
-            }
-        }
-    }
+    let root = documents(&decode(bytes)?).next().transpose()?;
+    Ok(root.filter(|root| !matches!(root, Node::Scalar(Scalar { meaning: Meaning::Null, .. }))))
 }
 
 /// Converts the first document of a YAML file to JSON. All scalars become strings,
@@ -112,141 +87,127 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
     Ok(text.replace(['\u{85}', '\u{2028}', '\u{2029}'], "\n"))
 }
 
-struct Reader<'a> {
-    events: Parser<'a, StrInput<'a>>,
-    /// With the number of nodes in each.
-    anchors: HashMap<usize, (Node, usize)>,
-    nodes: usize,
+fn documents(source: &str) -> impl Iterator<Item = Result<Node, String>> {
+    let options = serde_saphyr::options! {
+        // A repeated key may hide a safeguard, which `file.rs` reports.
+        duplicate_keys: DuplicateKeyPolicy::PassThrough,
+        merge_keys: MergeKeyPolicy::AsOrdinary,
+        legacy_octal_numbers: true,
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        null_as_string: true,
+        skip_null_documents: false,
+        // The lines around an error may have a password.
+        with_snippet: false,
+    };
+    serde_saphyr::iter_from_str_with_options(source, options)
+        .map(|root| node(root.map_err(|error| error.to_string())?, source))
 }
 
-impl<'a> Reader<'a> {
-    fn next(&mut self) -> Result<Event<'a>, String> {
-        match self.events.next_event() {
-            Some(Ok((event, _))) => Ok(event),
-            Some(Err(error)) => Err(error.to_string()),
-            None => Err("unexpected end of the file".to_owned()),
+fn node(parsed: Spanned<Parsed>, source: &str) -> Result<Node, String> {
+    let span = parsed.defined.span();
+    let [start, len] = [span.byte_offset(), span.byte_len()]
+        .map(|it| it.and_then(|it| usize::try_from(it).ok()).unwrap_or(0));
+    let written = source.get(start..start + len).unwrap_or_default();
+    Ok(match parsed.value {
+        Parsed::Text(text) => {
+            // `08` is no octal number. The library takes it for text, and etcd for a decimal.
+            let number = written.parse::<u32>().ok().filter(|_| written.starts_with('0'));
+            let meaning = number.map_or(Meaning::Text, |it| Meaning::Float(it.into()));
+            Node::Scalar(Scalar { text, meaning })
         }
-    }
-
-    /// The node that begins with `event`. The parser limits how deep they are nested.
-    fn node(&mut self, event: Event<'a>) -> Result<Node, String> {
-        let before = self.nodes;
-        self.count(1)?;
-        let (anchor, node) = match event {
-            Event::Scalar { value, style, anchor_id, tag, .. } => {
-                (anchor_id, Node::Scalar(scalar(value.into_owned(), style, tag.as_deref())?))
-            }
-            Event::SequenceStart { anchor_id, .. } => (anchor_id, Node::List(self.list()?)),
-            Event::MappingStart { anchor_id, .. } => (anchor_id, Node::Map(self.map()?)),
-            Event::Alias { anchor_id, .. } => {
-                let (node, nodes) =
-                    self.anchors.get(&anchor_id).cloned().ok_or("an anchor contains itself")?;
-                self.count(nodes)?;
-                return Ok(node);
-            }
-            other => return Err(format!("did not expect {other:?}")),
-        };
-        if anchor > 0 {
-            self.anchors.insert(anchor, (node.clone(), self.nodes - before));
+        Parsed::Plain(meaning) => Node::Scalar(Scalar { text: written.to_owned(), meaning }),
+        Parsed::List(items) => {
+            Node::List(items.into_iter().map(|it| node(it, source)).collect::<Result<_, _>>()?)
         }
-        Ok(node)
-    }
-
-    fn list(&mut self) -> Result<Vec<Node>, String> {
-        let mut nodes = Vec::new();
-        loop {
-            match self.next()? {
-                Event::SequenceEnd { .. } => return Ok(nodes),
-                event => nodes.push(self.node(event)?),
-            }
-        }
-    }
-
-    fn map(&mut self) -> Result<Map, String> {
-        let mut pairs = Vec::new();
-        loop {
-            let key = match self.next()? {
-                Event::MappingEnd { .. } => return Ok(Map(pairs)),
-                event => self.node(event)?,
-            };
-            let event = self.next()?;
-            let value = self.node(event)?;
-            match key {
-                Node::Scalar(key) if key.meaning == Meaning::Merge => {
-                    merge(&mut pairs, value)?;
+        Parsed::Map(entries) => {
+            let mut pairs = Vec::new();
+            for (key, value) in entries {
+                match node(value, source)? {
+                    maps if key == "<<" => merge(&mut pairs, maps)?,
+                    value => pairs.push((key, value)),
                 }
-                Node::Scalar(key) => pairs.push((key.text, value)),
-                Node::List(_) | Node::Map(_) => return Err("a key is not a string".to_owned()),
             }
+            Node::Map(Map(pairs))
         }
-    }
-
-    fn count(&mut self, nodes: usize) -> Result<(), String> {
-        self.nodes += nodes;
-        if self.nodes > NODES_MAX {
-            return Err(format!("more than {NODES_MAX} values"));
-        }
-        Ok(())
-    }
+    })
 }
 
 /// `<<` takes over the pairs of another mapping, or of several, the first of which counts most.
+/// As in etcd, they replace the keys before it. The library's merge would keep those, so the same
+/// file would configure another member.
 fn merge(pairs: &mut Vec<(String, Node)>, value: Node) -> Result<(), String> {
     match value {
         Node::Map(map) => pairs.extend(map.0),
-        Node::List(maps) => maps.into_iter().rev().try_for_each(|map| match map {
-            Node::Map(map) => {
-                pairs.extend(map.0);
-                Ok(())
-            }
-            Node::Scalar(_) | Node::List(_) => Err("only mappings can be merged".to_owned()),
-        })?,
+        Node::List(maps) => maps.into_iter().rev().try_for_each(|map| merge(pairs, map))?,
         Node::Scalar(_) => return Err("only mappings can be merged".to_owned()),
     }
     Ok(())
 }
 
-fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Result<Scalar, String> {
-    let meaning = match tag.map(Tag::parts) {
-        None if matches!(style, ScalarStyle::Plain { .. }) => plain_meaning(&text),
-        Some(("tag:yaml.org,2002:", "bool" | "int" | "float" | "null")) => plain_meaning(&text),
-        Some(("tag:yaml.org,2002:", "binary")) => {
-            let bytes = BASE64.decode(&text).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-            let text =
-                bytes.ok_or_else(|| format!("!!binary {text} is not base64-encoded text"))?;
-            return Ok(Scalar { text, meaning: Meaning::Text });
-        }
-        None | Some(_) => Meaning::Text,
-    };
-    Ok(Scalar { text, meaning })
+/// A node as the library reports it: a number or a boolean comes without its text.
+enum Parsed {
+    Text(String),
+    Plain(Meaning),
+    List(Vec<Spanned<Parsed>>),
+    Map(Vec<(String, Spanned<Parsed>)>),
 }
 
-fn plain_meaning(text: &str) -> Meaning {
-    match text {
-        "" | "~" | "null" | "Null" | "NULL" => return Meaning::Null,
-        "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
-            return Meaning::Bool(true);
-        }
-        "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
-            return Meaning::Bool(false);
-        }
-        "<<" => return Meaning::Merge,
-        _ => {}
+impl<'de> Deserialize<'de> for Parsed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Visitor)
     }
-    if !text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) {
-        return Meaning::Text;
+}
+
+struct Visitor;
+
+impl<'de> de::Visitor<'de> for Visitor {
+    type Value = Parsed;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a YAML value")
     }
-    let digits = text.replace('_', "");
-    if let Ok(number) = number::parse_int(&digits, 0) {
-        return Meaning::Integer(number.into());
+
+    fn visit_str<E>(self, text: &str) -> Result<Parsed, E> {
+        Ok(Parsed::Text(text.to_owned()))
     }
-    if let Ok(number) = number::parse_uint(&digits, 0) {
-        return Meaning::Integer(number.into());
+
+    fn visit_unit<E>(self) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(Meaning::Null))
     }
-    // Rust reads some words as numbers, too.
-    let is_decimal = digits.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    let number = digits.parse::<f64>().ok().filter(|number| is_decimal && number.is_finite());
-    number.map_or(Meaning::Text, Meaning::Float)
+
+    fn visit_bool<E>(self, value: bool) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(Meaning::Bool(value)))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(Meaning::Integer(number.into())))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(Meaning::Integer(number.into())))
+    }
+
+    fn visit_i128<E>(self, number: i128) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(Meaning::Integer(number)))
+    }
+
+    fn visit_u128<E>(self, number: u128) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(number.try_into().map_or(Meaning::Text, Meaning::Integer)))
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Parsed, E> {
+        Ok(Parsed::Plain(if number.is_finite() { Meaning::Float(number) } else { Meaning::Text }))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Parsed, A::Error> {
+        let items = std::iter::from_fn(|| items.next_element().transpose());
+        items.collect::<Result<_, _>>().map(Parsed::List)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Parsed, A::Error> {
+        let entries = std::iter::from_fn(|| entries.next_entry().transpose());
+        entries.collect::<Result<_, _>>().map(Parsed::Map)
+    }
 }
 
 #[cfg(test)]
@@ -274,7 +235,7 @@ mod tests {
             ("~", Meaning::Null),
             ("yes", Meaning::Bool(true)),
             ("Off", Meaning::Bool(false)),
-            ("yEs", Meaning::Text),
+            ("yEs", Meaning::Bool(true)),
             ("010", Meaning::Integer(8)),
             ("0o17", Meaning::Integer(15)),
             ("-0x1f", Meaning::Integer(-31)),
@@ -294,7 +255,9 @@ mod tests {
         ] {
             assert_eq!(scalar(text).meaning, meaning, "{text}");
         }
-        assert_eq!(scalar("0123").text, "0123");
+        for text in ["0123", "on", "12e4567", &"9".repeat(39)] {
+            assert_eq!(scalar(&format!("&a {text} # ö")).text, text);
+        }
         assert_eq!(scalar("'it''s'").text, "it's");
         assert_eq!(scalar("!!binary aGk=").text, "hi");
     }
@@ -323,6 +286,14 @@ mod tests {
         assert_eq!(texts, ["1", "3"]);
         assert!(read(b"a: &a [*a]").is_err());
         assert!(read(b"a:\n  <<: 1").is_err());
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_quotes_no_value() {
+        for text in ["a: 1\npassword: s3cret: x", "a: 1\npassword: s3cret\x01"] {
+            let error = read(text.as_bytes()).unwrap_err();
+            assert!(error.contains("at line 2") && !error.contains("s3cret"), "{error}");
+        }
     }
 
     #[test]
