@@ -5,10 +5,12 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use super::Pods;
-use crate::dns::{encode_name, question, response};
+use simple_dns::rdata::{PTR, RData};
+use simple_dns::{Name, QTYPE, TYPE};
 
-const TYPE_A: [u8; 2] = [0, 1];
+use super::Pods;
+use crate::dns::respond;
+
 /// How often the server looks for responses that are due.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -71,7 +73,8 @@ fn serve(socket: &UdpSocket, state: &Weak<Mutex<State>>) {
         let due = pending.iter().filter(|(_, (time, _))| *time <= now);
         addresses.extend(due.map(|(name, (_, address))| (name.clone(), *address)));
         if let (Ok((length, from)), false) = (received, state.is_silent) {
-            responses.push((now + state.delay, state.answer(&packet[..length]), from));
+            let response = respond(&packet[..length], |name, kind| state.records(name, kind));
+            responses.push((now + state.delay, response, from));
         }
         for (_, response, to) in responses.extract_if(.., |(time, ..)| *time <= now) {
             // The pod may be gone.
@@ -82,19 +85,17 @@ fn serve(socket: &UdpSocket, state: &Weak<Mutex<State>>) {
 
 impl State {
     /// Answers queries for A and PTR records.
-    fn answer(&self, query: &[u8]) -> Vec<u8> {
-        let (name, question) = question(query);
-        let name = name.to_lowercase();
+    fn records(&self, name: &str, kind: QTYPE) -> Option<Vec<RData<'_>>> {
         let is_reverse_of = |address: &Ipv4Addr| {
             let [a, b, c, d] = address.octets();
             name == format!("{d}.{c}.{b}.{a}.in-addr.arpa")
         };
         let owners = self.addresses.iter().filter(|(_, address)| is_reverse_of(address));
-        let mut records: Vec<_> = owners.map(|(owner, _)| encode_name(owner)).collect();
-        let address = self.addresses.get(&name);
+        let pointer = |owner| RData::PTR(PTR(Name::new_unchecked(owner)));
+        let mut records: Vec<_> = owners.map(|(owner, _)| pointer(owner.as_str())).collect();
+        let address = self.addresses.get(name).copied();
         let exists = address.is_some() || !records.is_empty();
-        let wants_address = question[question.len() - 4..][..2] == TYPE_A;
-        records.extend(address.filter(|_| wants_address).map(|it| it.octets().to_vec()));
-        response(&query[..2], question, exists, &records)
+        records.extend(address.filter(|_| kind == TYPE::A.into()).map(|it| RData::A(it.into())));
+        exists.then_some(records)
     }
 }
