@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Result, ensure};
 use bytes::{Bytes, BytesMut};
+use retcd_checkers::Rng;
 
 /// The keys with numbers `0..count`, all of `size` bytes.
 #[derive(Debug, Clone, Copy)]
@@ -97,21 +98,17 @@ impl KeyStream {
     }
 }
 
-/// `SplitMix64`: fast, with the same sequence in each run, so that two servers get the same load.
+/// The same sequence in each run, so that two servers get the same load.
 #[derive(Debug)]
-pub(crate) struct Random(u64);
+pub(crate) struct Random(Rng);
 
 impl Random {
     pub(crate) fn new(seed: u64) -> Self {
-        Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d)
+        Random(Rng::from_seed(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.number()
     }
 
     /// A number in `0..bound`; the bias of the multiplication is below `bound / 2^64`.

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use retcd_checkers::Rng;
 use retcd_storage::fs::{Access, DirectFile, File, Fs};
 
 const SECTOR_BYTES: usize = 512;
@@ -66,7 +67,7 @@ impl SimFs {
     /// An empty disk. One seed and one order of calls give one history.
     pub fn new(seed: u64) -> Self {
         let disk = Disk {
-            random: Random(seed),
+            random: Rng::from_seed(seed),
             tear: Tear::Sector,
             faults: Faults::default(),
             free_bytes: None,
@@ -399,7 +400,7 @@ fn io_error(code: i32) -> io::Error {
 
 #[derive(Debug, Clone)]
 struct Disk {
-    random: Random,
+    random: Rng,
     tear: Tear,
     faults: Faults,
     free_bytes: Option<usize>,
@@ -469,12 +470,12 @@ impl Disk {
     }
 
     fn fails(&mut self, per_million: u32) -> bool {
-        per_million > 0 && self.random.below(1_000_000) < per_million as usize
+        per_million > 0 && self.random.index(1_000_000) < per_million as usize
     }
 
     /// How many of `len` bytes at `offset` a write did before it failed: whole sectors, unless they tear.
     fn part_of(&mut self, offset: usize, len: usize) -> usize {
-        let part = self.random.below(len + 1);
+        let part = self.random.index(len + 1);
         match self.tear {
             Tear::Byte => part,
             Tear::Sector => {
@@ -569,7 +570,7 @@ impl Disk {
             let inode = self.inode(id);
             inode.bytes.clone_from(&inode.durable);
         }
-        let kept = self.random.below(self.name_changes.len() + 1);
+        let kept = self.random.index(self.name_changes.len() + 1);
         self.keep_names(kept);
         self.boot_again();
     }
@@ -655,11 +656,11 @@ impl Inode {
         }
     }
 
-    fn lose(&mut self, random: &mut Random, tear: Tear) {
+    fn lose(&mut self, random: &mut Rng, tear: Tear) {
         if self.writes.is_empty() {
             return;
         }
-        let sized = random.below(self.writes.len() + 1);
+        let sized = random.index(self.writes.len() + 1);
         let size = self.writes[..sized]
             .iter()
             .fold(self.durable.len(), |size, write| write.size_after(size));
@@ -670,14 +671,14 @@ impl Inode {
         result.resize(widest, 0);
         for start in (0..widest).step_by(SECTOR_BYTES) {
             let sector = &mut result[start..widest.min(start + SECTOR_BYTES)];
-            let count = random.below(self.writes.len() + 1);
+            let count = random.index(self.writes.len() + 1);
             for write in &self.writes[..count] {
                 overlay(sector, start, write, SECTOR_BYTES);
             }
             if tear == Tear::Byte
                 && let Some(torn) = self.writes.get(count)
             {
-                overlay(sector, start, torn, random.below(SECTOR_BYTES));
+                overlay(sector, start, torn, random.index(SECTOR_BYTES));
             }
         }
         result.resize(size, 0);
@@ -704,25 +705,6 @@ fn overlay(sector: &mut [u8], start: usize, write: &Write, limit: usize) {
                 sector[from - start..end - start].fill(0);
             }
         }
-    }
-}
-
-/// `SplitMix64`: small, and the same everywhere.
-#[derive(Debug, Clone)]
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// A number below `bound`, which is above 0.
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.next() % bound as u64).unwrap_or(0)
     }
 }
 
