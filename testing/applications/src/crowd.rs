@@ -3,16 +3,17 @@
 //! `testing/system/go/client/crowd` is the Go side.
 
 use std::collections::HashMap;
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use rcgen::RsaKeySize;
 use retcd_client::{Client, Put, Subscription, Tls, Watch};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process};
+use retcd_testkit::{
+    Authority, CLUSTER_TIMEOUT, Cgroup, Cluster, MemberFault, MemberPlan, Plan, Port, Process,
+};
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
@@ -22,6 +23,7 @@ use crate::deployment::MEMBERS;
 use crate::oracle::LIMIT;
 
 const CLIENTS: usize = 200;
+const CPU_PERCENT: u64 = 10;
 /// Each fault is measured this often, because elections take a random time.
 const ROUNDS: usize = 3;
 const PAUSE: Duration = Duration::from_secs(6);
@@ -71,28 +73,25 @@ async fn measure(
     go_client: Option<&Path>,
     endpoints: usize,
 ) -> Result<Vec<Figures>> {
-    let (dir, server) = (tempfile::tempdir()?, members.join("etcd"));
+    let (ca, server) = (Authority::new(), members.join("etcd"));
+    ca.sign_rsa("member", &["127.0.0.1"], RsaKeySize::_2048);
+    let (cert, key) = (ca.file("member.crt"), ca.file("member.key"));
     let ports = [(); MEMBERS].map(|()| Port::reserve());
-    let groups = ports.iter().map(CpuGroup::create).collect::<Result<Vec<_>>>()?;
-    let [cert, key] = ["crt", "key"].map(|name| dir.path().join(name).display().to_string());
-    let request =
-        "req -x509 -newkey rsa:2048 -nodes -subj /CN=member -addext subjectAltName=IP:127.0.0.1";
-    let mut openssl = Command::new("openssl");
-    let output =
-        openssl.args(request.split(' ')).args(["-out", &cert, "-keyout", &key]).output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let groups = (0..MEMBERS).map(|_| Cgroup::with_cpu_limit(CPU_PERCENT));
+    let groups = groups.collect::<Result<Vec<_>>>()?;
 
     let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&server); MEMBERS])).await;
     for (slot, (group, port)) in groups.iter().zip(&ports).enumerate() {
-        let launcher = group.launcher(&server, &dir.path().join(slot.to_string()))?;
         let urls = format!("http://{},{}", cluster.endpoint(slot), port.https_url());
         let flags = ["--listen-client-urls", &urls, "--cert-file", &cert, "--key-file", &key];
+        let mut plan = MemberPlan::of(&server).with_args(&flags);
+        plan.launcher = group.launcher().into();
         cluster.kill(slot);
-        cluster.start_again_with(slot, MemberPlan::of(&launcher).with_args(&flags));
+        cluster.start_again_with(slot, plan);
     }
     cluster.leader().await;
     let endpoints: Vec<_> = ports[..endpoints].iter().map(Port::https_url).collect();
-    let mut crowd = Crowd::start(go_client, &cert, &endpoints).await?;
+    let mut crowd = Crowd::start(go_client, &ca.file("ca.crt"), &endpoints).await?;
 
     let mut figures = Vec::new();
     for fault in FAULTS {
@@ -104,15 +103,14 @@ async fn measure(
                 Fault::RestartFollower | Fault::RestartLeader => 0..1,
                 Fault::RestartAll | Fault::PauseAll => 0..MEMBERS,
             };
-            let is_pause = fault == Fault::PauseAll;
-            slots
-                .clone()
-                .for_each(|slot| if is_pause { cluster.pause(slot) } else { cluster.kill(slot) });
+            let (fault, duration) = match fault {
+                Fault::PauseAll => (MemberFault::Pause, PAUSE),
+                _ => (MemberFault::Kill, Duration::ZERO),
+            };
+            slots.clone().for_each(|slot| cluster.inject(slot, fault));
             crowd.begin_writes();
-            sleep(if is_pause { PAUSE } else { Duration::ZERO }).await;
-            slots.for_each(
-                |slot| if is_pause { cluster.resume(slot) } else { cluster.start_again(slot) },
-            );
+            sleep(duration).await;
+            slots.for_each(|slot| cluster.heal(slot));
             let healed = Instant::now();
             dials = dials.max(crowd.finish_writes().await?);
             times.push(healed.elapsed());
@@ -204,47 +202,5 @@ impl Crowd {
 async fn write(client: Client) {
     while client.put(Put::new("key", "")).await.is_err() {
         sleep(RETRY_PAUSE).await;
-    }
-}
-
-/// A control group with a tenth of a core, in cgroup v1 or v2. Drop its processes first.
-struct CpuGroup(PathBuf);
-
-impl CpuGroup {
-    fn create(port: &Port) -> Result<Self> {
-        let groups = fs::read_to_string("/proc/self/cgroup")?;
-        let own = |controller: &str| {
-            let mut lines =
-                groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-            lines.find(|(names, _)| names.split(',').any(|it| it == controller)).map(|it| it.1)
-        };
-        let (parent, file) = match own("cpu") {
-            Some(path) => (format!("/sys/fs/cgroup/cpu{path}"), "cpu.cfs_quota_us"),
-            None => (format!("/sys/fs/cgroup{}", own("").context("no cgroup")?), "cpu.max"),
-        };
-        let path =
-            Path::new(&parent).join(format!("crowd-{}-{}", std::process::id(), port.number()));
-        fs::create_dir(&path).with_context(|| format!("cannot create {}", path.display()))?;
-        let group = CpuGroup(path);
-        // Microseconds in each period of 100 ms.
-        fs::write(group.0.join(file), "10000").with_context(|| format!("cannot set {file}"))?;
-        Ok(group)
-    }
-
-    /// Writes a script to `path` that runs `program` in this group.
-    fn launcher(&self, program: &Path, path: &Path) -> Result<PathBuf> {
-        let (group, program) = (self.0.display(), program.display());
-        fs::write(
-            path,
-            format!("#!/bin/sh\necho $$ >'{group}/cgroup.procs' && exec '{program}' \"$@\"\n"),
-        )?;
-        fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
-        Ok(path.to_owned())
-    }
-}
-
-impl Drop for CpuGroup {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.0);
     }
 }

@@ -10,7 +10,8 @@ use retcd_client::api::resolver;
 use retcd_client::{Client, Error, Get, RpcError};
 use retcd_testkit::wait::until;
 use retcd_testkit::{
-    Authority, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Relay, RelayMode, clean_command,
+    Authority, CLUSTER_TIMEOUT, Cluster, Fault as LinkFault, MemberFault, MemberPlan, Plan, Relay,
+    RelayMode, clean_command,
 };
 use tokio::net::TcpListener;
 
@@ -94,16 +95,13 @@ pub(crate) struct Deployment {
 impl Deployment {
     pub(crate) async fn start(programs: &Path, flags: &[&str]) -> anyhow::Result<Self> {
         let member = MemberPlan::of(&programs.join("etcd")).with_args(flags);
-        let cluster = Cluster::start(Plan::of(vec![member; MEMBERS]).with_links()).await;
+        let cluster = Cluster::start(Plan::of(vec![member; MEMBERS]).with_links_by_process()).await;
         let admin = |slot| {
             let builder = Client::builder([cluster.endpoint(slot)]).credentials("root", PASSWORD);
             builder.timeout(Duration::from_secs(10)).build()
         };
         let admins = (0..MEMBERS).map(admin).collect::<Result<_, _>>()?;
-        let mut deployment =
-            Deployment { cluster, programs: programs.to_owned(), relays: Vec::new(), admins };
-        (0..MEMBERS).for_each(|slot| deployment.register_process(slot));
-        Ok(deployment)
+        Ok(Deployment { cluster, programs: programs.to_owned(), relays: Vec::new(), admins })
     }
 
     /// Starts a relay for each member, with mTLS if there is a CA. Returns the endpoints for
@@ -184,56 +182,36 @@ impl Deployment {
     }
 
     pub(crate) async fn inject(&mut self, fault: Fault, slot: usize) {
-        let others = self.cluster.others(&[slot]);
-        let cut = |how| self.cluster.links().between(&[slot], &others, how);
-        match fault {
-            Fault::CutOff => cut(retcd_testkit::Fault::Silent),
-            Fault::Reject => cut(retcd_testkit::Fault::Refused),
-            Fault::Stop => self.cluster.stop(slot).await,
-            Fault::Kill => self.cluster.kill(slot),
-            Fault::Freeze => self.cluster.pause(slot),
-            Fault::BlackHole => self.set_relays(slot, RelayMode::Silence),
-        }
+        let fault = match fault {
+            Fault::Stop => return self.cluster.stop(slot).await,
+            Fault::BlackHole => return self.set_relays(slot, RelayMode::Silence),
+            Fault::Kill => MemberFault::Kill,
+            Fault::Freeze => MemberFault::Pause,
+            Fault::CutOff => MemberFault::Isolated(LinkFault::Silent),
+            Fault::Reject => MemberFault::Isolated(LinkFault::Refused),
+        };
+        self.cluster.inject(slot, fault);
     }
 
-    pub(crate) fn heal(&mut self, fault: Fault, slot: usize) {
-        match fault {
-            Fault::Stop | Fault::Kill => self.start_again(slot),
-            Fault::Freeze => self.cluster.resume(slot),
-            Fault::CutOff | Fault::Reject => self.cluster.links().heal(),
-            Fault::BlackHole => self.set_relays(slot, RelayMode::Pass),
-        }
+    pub(crate) fn heal(&mut self, slot: usize) {
+        self.cluster.heal(slot);
+        self.set_relays(slot, RelayMode::Pass);
     }
 
     /// Replaces the data of all members. `flag` is for `etcdutl snapshot restore`.
     pub(crate) fn restore(&mut self, snapshot: &Path, flag: &str) -> anyhow::Result<()> {
-        let flags: Vec<_> = (0..MEMBERS).map(|slot| self.cluster.flags(slot)).collect();
-        let entries: Vec<_> = flags.iter().map(retcd_testkit::ServerFlags::cluster_entry).collect();
         (0..MEMBERS).for_each(|slot| self.cluster.kill(slot));
-        for member in &flags {
-            std::fs::remove_dir_all(&member.data_dir)?;
+        for slot in 0..MEMBERS {
+            std::fs::remove_dir_all(self.cluster.data_dir(slot))?;
             let output = clean_command(&self.programs.join("etcdutl"))
                 .args(["snapshot", "restore", flag])
                 .arg(snapshot)
-                .arg("--data-dir")
-                .arg(&member.data_dir)
-                .args(["--name", &member.name, "--initial-cluster", &entries.join(",")])
-                .args(["--initial-advertise-peer-urls", &member.advertised_peer_url])
+                .args(self.cluster.restore_flags(slot))
                 .output()?;
             ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
-        (0..MEMBERS).for_each(|slot| self.start_again(slot));
+        (0..MEMBERS).for_each(|slot| self.cluster.start_again(slot));
         Ok(())
-    }
-
-    fn start_again(&mut self, slot: usize) {
-        self.cluster.start_again(slot);
-        self.register_process(slot);
-    }
-
-    fn register_process(&mut self, slot: usize) {
-        let id = self.cluster.process(slot).id();
-        self.cluster.links().register_process(id, slot);
     }
 
     fn set_relays(&self, slot: usize, mode: RelayMode) {

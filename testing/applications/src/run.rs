@@ -180,7 +180,7 @@ async fn faults(
         sleep(Duration::from_millis([1000, 7000, 7000, 9000][random.index(4)])).await;
         oracle.log("heal");
         let healed_at = Instant::now();
-        deployment.heal(fault, slot);
+        deployment.heal(slot);
         deployment.leader().await;
         let is_consistent = deployment.has_consistent_data().await;
         oracle.check("members have the same data", is_consistent, format_args!("after {fault:?}"));

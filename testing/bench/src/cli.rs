@@ -1,13 +1,13 @@
 //! The command line, which also parses the workloads of a suite.
 
 use std::path::PathBuf;
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::cluster::Cluster;
 use crate::compare::Compare;
 use crate::conditions::Conditions;
 use crate::costs::Costs;
@@ -15,7 +15,7 @@ use crate::delay::Injection;
 use crate::endpoint::{Endpoint, TlsFiles};
 use crate::engine::{Extent, Load, Workload, drive};
 use crate::keys::KeySpace;
-use crate::process::{Instance, Memory, Server, memory};
+use crate::process::{Memory, memory};
 use crate::report::{Report, describe};
 use crate::role::Role;
 use crate::size::Size;
@@ -206,10 +206,11 @@ impl LoadArgs {
     }
 
     /// Directs the load at the members of one cluster.
-    pub(crate) fn set_servers(&mut self, servers: &[Server]) {
-        self.endpoints = servers.iter().map(|server| server.endpoint().to_owned()).collect();
-        self.tls = servers.first().map(Server::tls_files).cloned().unwrap_or_default();
-        self.pids = servers.iter().map(Server::pid).collect();
+    pub(crate) fn set_servers(&mut self, cluster: &Cluster) -> Result<()> {
+        self.endpoints = cluster.slots().into_iter().map(|slot| cluster.address(slot)).collect();
+        self.tls = cluster.tls_files();
+        self.pids = cluster.pids()?;
+        Ok(())
     }
 
     pub(crate) fn set_window(&mut self, warm_up: Duration, duration: Duration) {
@@ -339,13 +340,13 @@ impl<W: Args + Workload> Timed<W> {
 impl Timed<Restart> {
     fn run(&self) -> Result<Vec<Report>> {
         let Restart { server: command, rounds, dir } = &self.workload;
-        let instance = Instance::new(dir, Conditions::default())?;
-        let (server, _) = Server::start(command, &instance)?;
+        let mut cluster = Cluster::new(command, dir, 1, Conditions::default())?;
+        cluster.start()?;
         let mut load = self.load.clone();
-        load.set_servers(slice::from_ref(&server));
+        load.set_servers(&cluster)?;
         Preload::new(PRELOAD_BATCH, 1).run(&load.load()?)?;
-        server.stop()?;
-        (0..*rounds).map(|_| Ok(Report::of_restart(&restart::once(command, &instance)?))).collect()
+        cluster.stop_all()?;
+        (0..*rounds).map(|_| Ok(Report::of_restart(&restart::once(&mut cluster)?))).collect()
     }
 }
 

@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::slice;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use serde::Serialize;
 
 use crate::cli::{Measure, PRELOAD_BATCH, default_dir, duration, measure_from_line};
+use crate::cluster::Cluster;
 use crate::conditions::Conditions;
-use crate::process::{Instance, Server, ServerCommand, memory, split_words};
+use crate::process::{ServerCommand, memory, split_words};
 use crate::report::{Better, Metric, Report, Spread, rounded};
 use crate::role::Role;
 use crate::suite::{self, Heavy, Step};
@@ -209,8 +209,10 @@ impl Compare {
         Ok(())
     }
 
-    fn instance(&self) -> Result<Instance> {
-        Instance::new(&self.dir, self.conditions)
+    fn start(&self, command: &ServerCommand, members: usize) -> Result<Cluster> {
+        let mut cluster = Cluster::new(command, &self.dir, members, self.conditions)?;
+        cluster.start()?;
+        Ok(cluster)
     }
 
     fn commands(&self) -> [&ServerCommand; 2] {
@@ -227,11 +229,11 @@ impl Compare {
 
     /// Parses a workload for the members of one cluster, with the window and the keys of this comparison unless the line
     /// has its own.
-    fn measure(&self, line: &str, servers: &[Server]) -> Result<Measure> {
+    fn measure(&self, line: &str, cluster: &Cluster) -> Result<Measure> {
         let keys =
             if line.contains("--keys") { String::new() } else { format!(" --keys {}", self.keys) };
         let mut measure = measure_from_line(&format!("{line}{keys}"))?;
-        measure.load_args().set_servers(servers);
+        measure.load_args().set_servers(cluster)?;
         measure.load_args().set_window(self.warm_up, self.duration);
         Ok(measure)
     }
@@ -244,16 +246,12 @@ impl Compare {
         rows: &mut Vec<Row>,
         floors: &mut Runs,
     ) -> Result<()> {
-        let mut instances = Vec::new();
         let mut clusters = Vec::new();
         for command in self.commands() {
             eprintln!("{}: start {members} member(s), preload {} keys", command.name, self.keys);
-            // Ports are chosen just before their use, or a relay of the other cluster could take one.
-            let cluster = Instance::cluster(&self.dir, members, self.conditions)?;
-            let servers = Server::start_cluster(command, &cluster)?;
-            instances.push(cluster);
-            self.preload(&servers, self.keys, PRELOAD_BATCH)?;
-            clusters.push(servers);
+            let cluster = self.start(command, members)?;
+            self.preload(&cluster, self.keys, PRELOAD_BATCH)?;
+            clusters.push(cluster);
         }
         for step in steps {
             let mut runs = Runs::default();
@@ -261,10 +259,10 @@ impl Compare {
                 if step.name == suite::ONE_CLIENT && self.conditions.is_default() {
                     floors.add(0, self.floor()?);
                 }
-                for (index, servers) in clusters.iter().enumerate() {
+                for (index, cluster) in clusters.iter().enumerate() {
                     let command = self.commands()[index];
                     let reports = self
-                        .measure(&step.line, servers)?
+                        .measure(&step.line, cluster)?
                         .run()
                         .with_context(|| format!("{} with {}", step.name, command.name))?;
                     for report in reports {
@@ -275,22 +273,22 @@ impl Compare {
             }
             rows.extend(runs.rows(&step.name, step.metrics));
         }
-        clusters.into_iter().try_for_each(Server::stop_cluster)
+        clusters.iter_mut().try_for_each(Cluster::stop_all)
     }
 
-    fn preload(&self, servers: &[Server], keys: u64, batch: u64) -> Result<()> {
-        let mut measure = self.measure(&format!("preload --keys {keys}"), servers)?;
+    fn preload(&self, cluster: &Cluster, keys: u64, batch: u64) -> Result<()> {
+        let mut measure = self.measure(&format!("preload --keys {keys}"), cluster)?;
         Preload::new(batch, 1).run(&measure.load_args().load()?)?;
         Ok(())
     }
 
     /// Measures the memory with many keys, restarts with them, and the memory with the flags for low memory.
     fn run_data(&self, rows: &mut Vec<Row>) -> Result<()> {
-        let instances = [self.instance()?, self.instance()?];
-        let mut memories = Runs::default();
-        for (index, (command, instance)) in self.commands().into_iter().zip(&instances).enumerate()
-        {
-            memories.add(index, self.memory_of(command, instance)?);
+        let (mut clusters, mut memories) = (Vec::new(), Runs::default());
+        for (index, command) in self.commands().into_iter().enumerate() {
+            let (cluster, report) = self.memory_of(command)?;
+            clusters.push(cluster);
+            memories.add(index, report);
         }
         rows.extend(
             memories.rows(
@@ -298,29 +296,27 @@ impl Compare {
                 suite::MEMORY,
             ),
         );
-        self.run_restarts(&instances, rows)?;
-        drop(instances);
+        self.run_restarts(clusters, rows)?;
         self.run_small(rows)
     }
 
-    fn memory_of(&self, command: &ServerCommand, instance: &Instance) -> Result<Report> {
+    /// Also returns the stopped server with its data.
+    fn memory_of(&self, command: &ServerCommand) -> Result<(Cluster, Report)> {
         eprintln!("{}: start, preload {} keys", command.name, self.heavy_keys);
-        let (server, _) = Server::start(command, instance)?;
-        self.preload(slice::from_ref(&server), self.heavy_keys, self.heavy_batch)?;
-        let report = Report::of_memory(memory(server.pid())?);
+        let mut cluster = self.start(command, 1)?;
+        self.preload(&cluster, self.heavy_keys, self.heavy_batch)?;
+        let report = Report::of_memory(memory(cluster.pids()?[0])?);
         eprintln!("{}, {report}", command.name);
-        server.stop()?;
-        Ok(report)
+        cluster.stop_all()?;
+        Ok((cluster, report))
     }
 
-    fn run_restarts(&self, instances: &[Instance; 2], rows: &mut Vec<Row>) -> Result<()> {
+    fn run_restarts(&self, mut clusters: Vec<Cluster>, rows: &mut Vec<Row>) -> Result<()> {
         let mut runs = Runs::default();
         for round in 1..=self.rounds {
-            for (index, (command, instance)) in
-                self.commands().into_iter().zip(instances).enumerate()
-            {
-                let report = Report::of_restart(&restart::once(command, instance)?);
-                eprintln!("{} {round}/{}, {report}", command.name, self.rounds);
+            for (index, cluster) in clusters.iter_mut().enumerate() {
+                let report = Report::of_restart(&restart::once(cluster)?);
+                eprintln!("{} {round}/{}, {report}", cluster.command.name, self.rounds);
                 runs.add(index, report);
             }
         }
@@ -338,7 +334,7 @@ impl Compare {
         for (index, flags) in [&self.a_small, &self.b_small].into_iter().enumerate() {
             let flags = flags.as_deref().map(split_words).transpose()?.unwrap_or_default();
             let command = self.commands()[index].with_flags(&flags);
-            runs.add(index, self.memory_of(&command, &self.instance()?)?);
+            runs.add(index, self.memory_of(&command)?.1);
         }
         let name = format!("memory with {} keys, small settings", rounded(self.heavy_keys as f64));
         rows.extend(runs.rows(&name, suite::MEMORY));
@@ -353,15 +349,14 @@ impl Compare {
                     "{} {round}/{}: write {} revisions, then compact",
                     command.name, self.heavy_rounds, self.heavy_keys
                 );
-                let instance = self.instance()?;
-                let (server, _) = Server::start(command, &instance)?;
-                let mut load = self.measure("put", slice::from_ref(&server))?.load_args().load()?;
+                let mut cluster = self.start(command, 1)?;
+                let mut load = self.measure("put", &cluster)?.load_args().load()?;
                 load.rate = Some(self.compaction_rate);
                 let compact = Compact { revisions: self.heavy_keys, batch: self.heavy_batch };
                 let report = Report::of_stall(&compact.run(&load, self.duration)?);
                 eprintln!("{}, {report}", command.name);
                 runs.add(index, report);
-                server.stop()?;
+                cluster.stop_all()?;
             }
         }
         let name = format!("compaction of {} revisions", rounded(self.heavy_keys as f64));

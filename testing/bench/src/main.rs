@@ -8,12 +8,13 @@
 //! | `endpoint`, `role` | addresses and TLS settings of servers; finds the leader or a follower |
 //! | `engine` | runs clients in a closed or open loop, and measures one window of time |
 //! | `workload` | the workloads, one file each |
-//! | `process` | CPU time and memory of processes; starts and stops servers |
+//! | `process` | CPU time and memory of processes; the command lines of servers |
+//! | `cluster` | starts and stops servers |
 //! | `report`, `grid` | metrics and their output |
 //! | `compare`, `suite` | compares two servers; the list of workloads for that |
 //! | `costs` | compares the CPU time, memory and I/O of two servers for fixed amounts of work |
 //! | `size` | routine operations on a large cluster, under writes |
-//! | `conditions`, `delay`, `certificates` | the delays and TLS of a comparison |
+//! | `conditions`, `delay` | the delays and TLS of a comparison |
 //!
 //! The speed of a machine changes within minutes, so measurements at different times are hard to compare. Therefore
 //! `compare` alternates between two servers, and prints CPU time per operation besides rates, because other load on the
@@ -31,9 +32,9 @@
     reason = "results are rounded to three digits, and times and counts here are far below 2^52"
 )]
 
-mod certificates;
 mod cli;
 mod client;
+mod cluster;
 mod compare;
 mod conditions;
 mod costs;

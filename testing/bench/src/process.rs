@@ -1,27 +1,15 @@
-//! Reads the CPU time and memory of processes, and starts and stops servers.
+//! The CPU time and memory of processes, and the command lines of servers.
 
-use std::fs::{self, File};
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::rc::Rc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 #[cfg(target_os = "linux")]
 use nix::time::ClockId;
-use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
+use retcd_testkit::Cluster;
 use serde::Serialize;
-use tempfile::TempDir;
-use tokio::net::TcpStream;
-
-use crate::certificates::Certificates;
-use crate::client::{CallError, Channel, Method};
-use crate::conditions::Conditions;
-use crate::delay::{Injector, kill_with_parent};
-use crate::endpoint::{Endpoint, TlsFiles};
-use crate::keys::ALL_KEYS;
 
 /// The CPU time of a process so far, user and system, with all its threads, including those that have ended.
 ///
@@ -124,7 +112,7 @@ impl ServerCommand {
     }
 
     /// The same server, started by a program such as `env` that replaces itself with the server.
-    pub(crate) fn with_launcher(&self, launcher: &[&str]) -> ServerCommand {
+    pub(crate) fn with_launcher(&self, launcher: &[impl ToString]) -> ServerCommand {
         let launcher = launcher.iter().map(ToString::to_string);
         ServerCommand {
             name: self.name.clone(),
@@ -165,56 +153,37 @@ impl ServerCommand {
         Ok(())
     }
 
-    fn arguments(&self, instance: &Instance) -> Vec<String> {
+    /// The program and the arguments of one member.
+    pub(crate) fn arguments(&self, cluster: &Cluster, slot: usize) -> Vec<String> {
         let mut arguments = self.command.clone();
         if !self.has_placeholders() {
-            arguments.extend(member_flags(instance));
+            arguments.extend(cluster.args(slot));
+            arguments.push("--initial-cluster={cluster}".to_owned());
             if !self.contains("--quota-backend-bytes") {
                 arguments.push(format!("--quota-backend-bytes={QUOTA_BYTES}"));
             }
         }
         for argument in &mut arguments {
             for (placeholder, value) in PLACEHOLDERS {
-                *argument = argument.replace(placeholder, &value(instance));
+                *argument = argument.replace(placeholder, &value(cluster, slot));
             }
         }
         arguments
     }
 }
 
-type ValueOf = fn(&Instance) -> String;
+type ValueOf = fn(&Cluster, usize) -> String;
 
 const PLACEHOLDERS: [(&str, ValueOf); 5] = [
-    ("{dir}", Instance::data_dir),
-    ("{client}", |instance| instance.client_port.to_string()),
-    ("{peer}", |instance| instance.peer_port.to_string()),
-    ("{name}", |instance| instance.name.clone()),
-    ("{cluster}", |instance| instance.initial_cluster.clone()),
+    ("{dir}", |cluster, slot| cluster.data_dir(slot).display().to_string()),
+    ("{client}", |cluster, slot| port(&cluster.endpoint(slot))),
+    ("{peer}", |cluster, slot| port(&cluster.flags(slot).listen_peer_url)),
+    ("{name}", |cluster, slot| cluster.name(slot).to_owned()),
+    ("{cluster}", |cluster, _| cluster.initial_cluster()),
 ];
 
-fn member_flags(instance: &Instance) -> Vec<String> {
-    let Conditions { client_tls, peer_tls, .. } = instance.conditions;
-    let client_url = url(client_tls, instance.client_port);
-    let mut flags = vec![
-        "--name={name}".to_owned(),
-        "--data-dir={dir}".to_owned(),
-        format!("--listen-client-urls={client_url}"),
-        format!("--advertise-client-urls={client_url}"),
-        format!("--listen-peer-urls={}", url(peer_tls, instance.peer_port)),
-        format!("--initial-advertise-peer-urls={}", instance.advertised_peer_url),
-        "--initial-cluster={cluster}".to_owned(),
-    ];
-    for (has_tls, prefix) in [(client_tls, "--"), (peer_tls, "--peer-")] {
-        if has_tls && let Some(certificates) = &instance.certificates {
-            flags.extend(certificates.member_flags(prefix));
-        }
-    }
-    flags
-}
-
-fn url(has_tls: bool, port: u16) -> String {
-    let scheme = if has_tls { "https" } else { "http" };
-    format!("{scheme}://127.0.0.1:{port}")
+fn port(address: &str) -> String {
+    address.rsplit(':').next().unwrap_or_default().to_owned()
 }
 
 fn file_name(program: &str) -> String {
@@ -244,324 +213,22 @@ pub(crate) fn split_words(line: &str) -> Result<Vec<String>> {
     Ok(out)
 }
 
-/// The name, data directory and ports of a server, which stay the same over restarts. Dropping it deletes the data.
-pub(crate) struct Instance {
-    name: String,
-    dir: TempDir,
-    client_port: u16,
-    peer_port: u16,
-    /// The names and peer URLs of all members of its cluster.
-    initial_cluster: String,
-    /// The URL of the relay, if there is one, or else that of the peer port.
-    advertised_peer_url: String,
-    conditions: Conditions,
-    certificates: Option<Rc<Certificates>>,
-    _relay: Option<Injector>,
-}
-
-impl Instance {
-    /// The only member of a cluster. Its data directory is made in `parent`.
-    pub(crate) fn new(parent: &Path, conditions: Conditions) -> Result<Instance> {
-        Ok(Instance::cluster(parent, 1, conditions)?.remove(0))
-    }
-
-    /// The members of a cluster.
-    pub(crate) fn cluster(
-        parent: &Path,
-        members: usize,
-        conditions: Conditions,
-    ) -> Result<Vec<Instance>> {
-        let has_tls = conditions.client_tls || conditions.peer_tls;
-        let certificates =
-            has_tls.then(|| Certificates::generate(parent)).transpose()?.map(Rc::new);
-        // All ports stay bound until the end of this function, so that they differ.
-        let mut reserved = Vec::new();
-        let mut instances = Vec::new();
-        for number in 1..=members {
-            let ((client, client_port), (peer, peer_port)) = (bind_free_port()?, bind_free_port()?);
-            reserved.extend([client, peer]);
-            let (relay, advertised_port) = match conditions.round_trip {
-                Some(round_trip) => {
-                    let (listener, port) = bind_free_port()?;
-                    (Some(Injector::link(listener, peer_port, round_trip / 2)?), port)
-                }
-                None => (None, peer_port),
-            };
-            let dir = tempfile::Builder::new()
-                .prefix("etcd-bench-")
-                .tempdir_in(parent)
-                .with_context(|| format!("cannot make a directory below {}", parent.display()))?;
-            instances.push(Instance {
-                name: format!("bench{number}"),
-                dir,
-                client_port,
-                peer_port,
-                initial_cluster: String::new(),
-                advertised_peer_url: url(conditions.peer_tls, advertised_port),
-                conditions,
-                certificates: certificates.clone(),
-                _relay: relay,
-            });
-        }
-        let urls: Vec<_> = instances
-            .iter()
-            .map(|member| format!("{}={}", member.name, member.advertised_peer_url))
-            .collect();
-        for instance in &mut instances {
-            instance.initial_cluster = urls.join(",");
-        }
-        Ok(instances)
-    }
-
-    /// The flags with which `etcdutl snapshot restore` creates this member's data directory.
-    pub(crate) fn restore_flags(&self) -> [String; 4] {
-        [
-            format!("--name={}", self.name),
-            format!("--data-dir={}", self.data_dir()),
-            format!("--initial-cluster={}", self.initial_cluster),
-            format!("--initial-advertise-peer-urls={}", self.advertised_peer_url),
-        ]
-    }
-
-    /// Serves clients over mutual TLS with these certificates.
-    pub(crate) fn set_client_tls(&mut self, certificates: Certificates) {
-        self.conditions.client_tls = true;
-        self.certificates = Some(Rc::new(certificates));
-    }
-
-    fn tls_files(&self) -> TlsFiles {
-        let certificates = self.certificates.as_deref().filter(|_| self.conditions.client_tls);
-        certificates.map_or_default(Certificates::client_files)
-    }
-
-    pub(crate) fn endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.client_port)
-    }
-
-    pub(crate) fn data_dir(&self) -> String {
-        self.dir.path().join("data").to_string_lossy().into_owned()
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
-    pub(crate) fn peer_url(&self) -> &str {
-        &self.advertised_peer_url
-    }
-
-    pub(crate) fn log(&self) -> PathBuf {
-        self.dir.path().join("server.log")
-    }
-}
-
-fn bind_free_port() -> Result<(TcpListener, u16)> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let port = listener.local_addr()?.port();
-    Ok((listener, port))
-}
-
-/// The times of a server's start, counted from the start of its process.
-#[derive(Debug, Clone, Copy, Serialize)]
-pub(crate) struct StartTimes {
-    /// Until it accepted a connection.
-    pub(crate) listening: Duration,
-    /// Until it responded to a linearizable read.
-    pub(crate) first_answer: Duration,
-    /// The CPU time that it had used by then.
-    pub(crate) cpu: Duration,
-}
-
-/// The time limits of a start, and of a stop by SIGTERM.
-const START_TIMEOUT: Duration = Duration::from_secs(180);
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time between two attempts to reach a starting server: short enough to measure it, long enough not to slow it.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// A running server. [`Server::stop`] ends it by SIGTERM; dropping it kills it.
-pub(crate) struct Server {
-    name: String,
-    child: Child,
-    endpoint: String,
-    tls_files: TlsFiles,
-    log: PathBuf,
-    _sync_delay: Option<Injector>,
-}
-
-impl Server {
-    /// Starts a server and waits for its first response.
-    pub(crate) fn start(
-        command: &ServerCommand,
-        instance: &Instance,
-    ) -> Result<(Server, StartTimes)> {
-        let begun = Instant::now();
-        let mut servers = [Server::spawn(command, instance)?];
-        let times = wait_until_ready(&mut servers, 0, begun)?;
-        let [server] = servers;
-        Ok((server, times))
-    }
-
-    /// Starts the members of a cluster, and waits until each has responded.
-    pub(crate) fn start_cluster(
-        command: &ServerCommand,
-        instances: &[Instance],
-    ) -> Result<Vec<Server>> {
-        let begun = Instant::now();
-        let mut servers = Vec::new();
-        for instance in instances {
-            servers.push(Server::spawn(command, instance)?);
-        }
-        for index in 0..servers.len() {
-            wait_until_ready(&mut servers, index, begun)?;
-        }
-        Ok(servers)
-    }
-
-    /// Starts a server without waiting for it.
-    pub(crate) fn spawn(command: &ServerCommand, instance: &Instance) -> Result<Server> {
-        let arguments = command.arguments(instance);
-        let log = File::options().create(true).append(true).open(instance.log())?;
-        let mut process = Command::new(&arguments[0]);
-        process.args(&arguments[1..]).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        kill_with_parent(&mut process);
-        let failure = || format!("cannot start {}", arguments[0]);
-        let (child, sync_delay) = match instance.conditions.sync_delay {
-            Some(delay) => {
-                let (child, injector) = Injector::syncs(process, delay).with_context(failure)?;
-                (child, Some(injector))
-            }
-            None => (process.spawn().with_context(failure)?, None),
-        };
-        Ok(Server {
-            name: command.name.clone(),
-            child,
-            endpoint: instance.endpoint(),
-            tls_files: instance.tls_files(),
-            log: instance.log(),
-            _sync_delay: sync_delay,
-        })
-    }
-
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    pub(crate) fn endpoint(&self) -> &str {
-        &self.endpoint
-    }
-
-    /// The files that clients of this server need.
-    pub(crate) fn tls_files(&self) -> &TlsFiles {
-        &self.tls_files
-    }
-
-    fn did_not_start(&self) -> String {
-        format!("{} did not start; its log ends with\n{}", self.name, self.log_tail())
-    }
-
-    pub(crate) fn log_tail(&self) -> String {
-        let log = fs::read_to_string(&self.log).unwrap_or_default();
-        let lines: Vec<_> = log.lines().rev().take(10).collect();
-        lines.into_iter().rev().collect::<Vec<_>>().join("\n")
-    }
-
-    /// `None` while the process runs.
-    pub(crate) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
-        Ok(self.child.try_wait()?)
-    }
-
-    /// Sends SIGTERM without waiting for the exit.
-    pub(crate) fn terminate(&self) -> Result<()> {
-        let pid = i32::try_from(self.pid()).ok().and_then(rustix::process::Pid::from_raw);
-        let pid = pid.ok_or_else(|| anyhow!("process id {} is out of range", self.pid()))?;
-        Ok(rustix::process::kill_process(pid, rustix::process::Signal::TERM)?)
-    }
-
-    /// Stops the server by SIGTERM, and waits until it has ended.
-    pub(crate) fn stop(self) -> Result<()> {
-        Server::stop_cluster(vec![self])
-    }
-
-    /// Stops the members of a cluster at the same time: the last ones could not stop in order without a majority.
-    pub(crate) fn stop_cluster(servers: Vec<Server>) -> Result<()> {
-        servers.iter().try_for_each(Server::terminate)?;
-        let begun = Instant::now();
-        for mut server in servers {
-            while server.child.try_wait()?.is_none() {
-                ensure!(
-                    begun.elapsed() < STOP_TIMEOUT,
-                    "the server still runs {STOP_TIMEOUT:?} after SIGTERM"
-                );
-                thread::sleep(POLL_INTERVAL);
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Waits until the server at `index` responds. `servers` are all members of its cluster: it cannot respond without them.
-pub(crate) fn wait_until_ready(
-    servers: &mut [Server],
-    index: usize,
-    begun: Instant,
-) -> Result<StartTimes> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let tls = servers[index].tls_files.read()?;
-    let endpoint = Endpoint { address: servers[index].endpoint.clone(), tls };
-    let mut listening = None;
-    loop {
-        for server in &mut *servers {
-            if let Some(status) = server.child.try_wait()? {
-                return Err(anyhow!("the process ended with {status}"))
-                    .with_context(|| server.did_not_start());
-            }
-        }
-        let server = &servers[index];
-        let error = match runtime.block_on(first_response(&endpoint, begun, &mut listening)) {
-            Ok(first_answer) => {
-                let listening = listening.expect("the call had a connection");
-                return Ok(StartTimes { listening, first_answer, cpu: cpu_time(server.pid())? });
-            }
-            Err(error) => error,
-        };
-        if begun.elapsed() > START_TIMEOUT {
-            return Err(error).context("no response in time").context(server.did_not_start());
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // Both fail only if the process has ended already.
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
-/// The time until the server responds to a read. Sets `listening` when it accepts the first connection.
-async fn first_response(
-    endpoint: &Endpoint,
-    begun: Instant,
-    listening: &mut Option<Duration>,
-) -> Result<Duration, CallError> {
-    // A server may listen long before it completes a TLS handshake.
-    if endpoint.tls.is_some()
-        && listening.is_none()
-        && TcpStream::connect(&endpoint.address).await.is_ok()
-    {
-        *listening = Some(begun.elapsed());
-    }
-    let mut channel = Channel::connect(endpoint).await?;
-    listening.get_or_insert_with(|| begun.elapsed());
-    let request = RangeRequest { key: ALL_KEYS.0, ..RangeRequest::default() };
-    channel.call_decoded::<RangeResponse>(Method::Range, &request).await?;
-    Ok(begun.elapsed())
-}
-
 #[cfg(test)]
 mod tests {
+    use retcd_testkit::{MemberPlan, Mtls, Plan};
+
     use super::*;
+    use crate::conditions::Conditions;
+
+    fn prepare(size: usize, mtls: Mtls) -> Cluster {
+        Cluster::prepare(Plan::of(vec![MemberPlan::of("server".as_ref()); size]).with_mtls(mtls))
+    }
+
+    fn failure_of_start(command: &str, size: usize) -> String {
+        let (command, dir) = (command.parse().unwrap(), std::env::temp_dir());
+        let cluster = crate::cluster::Cluster::new(&command, &dir, size, Conditions::default());
+        format!("{:#}", cluster.unwrap().start().unwrap_err())
+    }
 
     #[test]
     fn cpu_ticks_are_found_after_any_name() {
@@ -579,7 +246,7 @@ mod tests {
         let (clock, ticks) = (cpu_clock(pid).unwrap(), cpu_time_in_ticks(pid).unwrap());
         let thread_time = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap());
         let work = move || while thread_time() < WORK {};
-        thread::spawn(work).join().unwrap();
+        std::thread::spawn(work).join().unwrap();
         assert!(cpu_clock(pid).unwrap() >= clock + WORK);
         // User and system time are each rounded down to a tick.
         let rounding = Duration::from_millis(20);
@@ -621,47 +288,44 @@ mod tests {
 
     #[test]
     fn placeholders_are_replaced_or_flags_added() {
-        let instance = Instance::new(&std::env::temp_dir(), Conditions::default()).unwrap();
+        let cluster = prepare(1, Mtls::default());
+        let dir = cluster.data_dir(0).display().to_string();
         let own: ServerCommand = "x=server --at {client} --data={dir}".parse().unwrap();
-        let own = own.arguments(&instance);
-        assert_eq!(own[2], instance.client_port.to_string());
-        assert_eq!(own[3], format!("--data={}", instance.data_dir()));
+        let own = own.arguments(&cluster, 0);
+        assert_eq!(format!("127.0.0.1:{}", own[2]), cluster.endpoint(0));
+        assert_eq!(own[3], format!("--data={dir}"));
         assert_eq!(own.len(), 4);
 
         let bare: ServerCommand = "x=server".parse().unwrap();
-        let bare = bare.with_flags(&["--more".to_owned()]).arguments(&instance);
+        let bare = bare.with_flags(&["--more".to_owned()]).arguments(&cluster, 0);
         assert_eq!(bare[1], "--more");
-        assert!(bare.contains(&format!("--data-dir={}", instance.data_dir())));
+        assert!(bare.contains(&format!("--data-dir={dir}")));
         assert!(bare.iter().all(|word| !word.contains('{')));
     }
 
     #[test]
     fn the_members_of_a_cluster_know_each_other() {
-        let instances = Instance::cluster(&std::env::temp_dir(), 3, Conditions::default()).unwrap();
-        let urls: Vec<_> = instances
-            .iter()
-            .map(|member| format!("{}=http://127.0.0.1:{}", member.name, member.peer_port))
-            .collect();
+        let cluster = prepare(3, Mtls::default());
+        let all = [0, 1, 2].map(|slot| format!("m{slot}={}", cluster.peer_url(slot))).join(",");
         let bare: ServerCommand = "x=server".parse().unwrap();
         let own: ServerCommand =
             "x=server {name} --ports {client},{peer} --all {cluster}".parse().unwrap();
-        for (number, instance) in (1..).zip(&instances) {
-            let flags = bare.arguments(instance);
-            assert!(flags.contains(&format!("--name=bench{number}")), "{flags:?}");
-            assert!(flags.contains(&format!("--initial-cluster={}", urls.join(","))), "{flags:?}");
-            let words = own.arguments(instance);
-            assert_eq!((&words[1], &words[5]), (&instance.name, &urls.join(",")));
+        let mut ports = std::collections::BTreeSet::new();
+        for slot in 0..3 {
+            let flags = bare.arguments(&cluster, slot);
+            assert!(flags.contains(&format!("--name=m{slot}")), "{flags:?}");
+            assert!(flags.contains(&format!("--initial-cluster={all}")), "{flags:?}");
+            let words = own.arguments(&cluster, slot);
+            assert_eq!((&words[1], &words[5]), (&format!("m{slot}"), &all));
+            ports.extend(words[3].split(',').map(str::to_owned));
         }
-        let ports: std::collections::BTreeSet<_> =
-            instances.iter().flat_map(|member| [member.client_port, member.peer_port]).collect();
         assert_eq!(ports.len(), 6);
     }
 
     #[test]
     fn each_tls_option_secures_only_its_own_listener() {
         for (client_tls, peer_tls) in [(true, false), (false, true)] {
-            let conditions = Conditions { peer_tls, client_tls, ..Conditions::default() };
-            let flags = member_flags(&Instance::new(&std::env::temp_dir(), conditions).unwrap());
+            let flags = prepare(1, Mtls { clients: client_tls, peers: peer_tls }).args(0);
             let has = |start: &str| flags.iter().any(|flag| flag.starts_with(start));
             assert_eq!(
                 ["--listen-client-urls=https", "--client-cert-auth"].map(has),
@@ -685,19 +349,14 @@ mod tests {
 
     #[test]
     fn a_cluster_does_not_start_without_one_of_its_members() {
-        let instances = Instance::cluster(&std::env::temp_dir(), 3, Conditions::default()).unwrap();
         let command = "sh=sh -c '[ $0 = bench2 ] && echo no disk && exit 3; exec sleep 60' {name}";
-        let error = Server::start_cluster(&command.parse().unwrap(), &instances).err().unwrap();
-        let text = format!("{error:#}");
+        let text = failure_of_start(command, 3);
         assert!(text.contains("no disk") && text.contains("exit status: 3"), "{text}");
     }
 
     #[test]
     fn a_failed_start_is_reported_with_the_log() {
-        let instance = Instance::new(&std::env::temp_dir(), Conditions::default()).unwrap();
-        let command: ServerCommand = "sh=sh -c 'echo no such flag; exit 3'".parse().unwrap();
-        let error = Server::start(&command, &instance).err().expect("the process ends");
-        let text = format!("{error:#}");
+        let text = failure_of_start("sh=sh -c 'echo no such flag; exit 3'", 1);
         assert!(text.contains("no such flag") && text.contains("exit status: 3"), "{text}");
     }
 }

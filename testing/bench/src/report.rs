@@ -6,8 +6,9 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Serialize, Serializer};
 
+use crate::cluster::StartTimes;
 use crate::engine::{Load, Measurement};
-use crate::process::{Memory, StartTimes};
+use crate::process::Memory;
 use crate::workload::compaction::Stall;
 use crate::workload::floor::FloorTimes;
 use crate::workload::idle_watches::IdleWatches;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationList,
     CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod,
-    KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
+    KeyPair, KeyUsagePurpose, RevokedCertParams, RsaKeySize, SerialNumber, date_time_ymd,
 };
 use tempfile::TempDir;
 use tokio_rustls::TlsAcceptor;
@@ -42,9 +42,7 @@ impl Authority {
 
     /// Like [`Self::new`], but `edit` changes the CA's certificate before it is signed.
     pub fn with(edit: &dyn Fn(&mut CertificateParams)) -> Self {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-            .expect("there are random numbers");
-        let mut params = CertificateParams::default();
+        let (key, mut params) = (ecdsa_key(), CertificateParams::default());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         // Each authority has a name of its own.
@@ -81,12 +79,18 @@ impl Authority {
 
     /// Signs a certificate as [`Self::sign`] does, and writes it to another directory.
     pub fn sign_into(&self, dir: &Path, name: &str, hosts: &[&str]) -> u64 {
-        self.issue(dir, name, hosts, &|_| {})
+        self.issue(dir, name, hosts, &ecdsa_key(), &|_| {})
     }
 
     /// Like [`Self::sign`], but `edit` changes the certificate before it is signed.
     pub fn sign_with(&self, name: &str, hosts: &[&str], edit: &dyn Fn(&mut CertificateParams)) {
-        self.issue(self.dir.path(), name, hosts, edit);
+        self.issue(self.dir.path(), name, hosts, &ecdsa_key(), edit);
+    }
+
+    /// Like [`Self::sign`], but with an RSA key, which makes handshakes expensive for its owner.
+    pub fn sign_rsa(&self, name: &str, hosts: &[&str], size: RsaKeySize) {
+        let key = KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, size);
+        self.issue(self.dir.path(), name, hosts, &key.expect("there are random numbers"), &|_| {});
     }
 
     fn issue(
@@ -94,6 +98,7 @@ impl Authority {
         dir: &Path,
         name: &str,
         hosts: &[&str],
+        key: &KeyPair,
         edit: &dyn Fn(&mut CertificateParams),
     ) -> u64 {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
@@ -104,9 +109,7 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         edit(&mut params);
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-            .expect("there are random numbers");
-        let certificate = params.signed_by(&key, &self.issuer).expect("the key can sign");
+        let certificate = params.signed_by(key, &self.issuer).expect("the key can sign");
         write(&dir.join(format!("{name}.crt")), &certificate.pem());
         write(&dir.join(format!("{name}.key")), &key.serialize_pem());
         serial
@@ -162,6 +165,10 @@ impl Authority {
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         TlsAcceptor::from(Arc::new(config))
     }
+}
+
+fn ecdsa_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("there are random numbers")
 }
 
 fn write(path: &Path, text: &str) {

@@ -15,7 +15,7 @@
 //! ```
 //!
 //! [`wait`] has deadlines, [`http`] requests and metrics, [`Authority`] certificates, and
-//! [`fixture`] clients, users and assertions.
+//! [`fixture`] clients, users and assertions. [`Cgroup`] and [`page_cache`] take resources away.
 //!
 //! Beside them stand documents that are generated from the code ([`generated_page`], [`Manual`]).
 //!
@@ -42,6 +42,7 @@
 mod authority;
 mod binaries;
 mod bucket_server;
+mod cgroup;
 mod cluster;
 mod console;
 mod disks;
@@ -54,6 +55,7 @@ mod lease_keeper;
 mod links;
 mod manual;
 mod member;
+pub mod page_cache;
 mod pods;
 mod ports;
 mod process;
@@ -73,7 +75,8 @@ pub use binaries::{
     server_binary,
 };
 pub use bucket_server::{BucketFaults, BucketServer};
-pub use cluster::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan};
+pub use cgroup::Cgroup;
+pub use cluster::{CLUSTER_TIMEOUT, Cluster, MemberFault, MemberPlan, Mtls, Plan};
 pub use console::Console;
 pub use disks::{Hang, HangingDisk, hanging_disk, small_disk};
 pub use dns::name_server;

@@ -59,16 +59,7 @@ impl Process {
     /// The program cannot be started.
     pub fn spawn(command: &mut Command) -> Self {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child =
-            command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-        let output = Arc::new(Output::default());
-        let stdout = child.stdout.take().expect("stdout is piped");
-        let stderr = child.stderr.take().expect("stderr is piped");
-        let readers = vec![
-            output.clone().collect(Stream::Stdout, stdout),
-            output.clone().collect(Stream::Stderr, stderr),
-        ];
-        Process { stdin: child.stdin.take(), child, output, readers, seen: 0, container: None }
+        command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}")).into()
     }
 
     /// From now on the process stands for process 1 of the container that it runs.
@@ -225,6 +216,18 @@ impl Process {
             .expect("ids of processes are positive");
         // The process may have just ended. Its id is not reused before `try_wait` has returned its status.
         let _ = kill_process(pid, signal);
+    }
+}
+
+/// Collects the output of the streams that are piped.
+impl From<Child> for Process {
+    fn from(mut child: Child) -> Self {
+        let output = Arc::new(Output::default());
+        let stdout = child.stdout.take().map(|pipe| output.clone().collect(Stream::Stdout, pipe));
+        let stderr = child.stderr.take().map(|pipe| output.clone().collect(Stream::Stderr, pipe));
+        let readers: Vec<_> = stdout.into_iter().chain(stderr).collect();
+        output.lock().ended += 2 - readers.len();
+        Process { stdin: child.stdin.take(), child, output, readers, seen: 0, container: None }
     }
 }
 

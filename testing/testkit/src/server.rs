@@ -86,20 +86,24 @@ impl ServerFlags {
         format!("{}={}", self.name, self.advertised_peer_url)
     }
 
-    /// The command without bootstrap flags. Wrapper scripts rely on `--data-dir=` coming first.
+    /// The command without bootstrap flags.
     pub fn command(&self, binary: &Path) -> Command {
         let mut command = clean_command(binary);
-        command.args([
+        // The lowest cost. With the default each login takes 64 times as long.
+        command.args(self.args()).arg("--bcrypt-cost=4");
+        command
+    }
+
+    /// Wrapper scripts rely on `--data-dir=` coming first.
+    pub(crate) fn args(&self) -> [String; 6] {
+        [
             format!("--data-dir={}", self.data_dir.display()),
             format!("--name={}", self.name),
             format!("--listen-client-urls={}", self.client_url),
             format!("--advertise-client-urls={}", self.client_url),
             format!("--listen-peer-urls={}", self.listen_peer_url),
             format!("--initial-advertise-peer-urls={}", self.advertised_peer_url),
-        ]);
-        // The lowest cost. With the default each login takes 64 times as long.
-        command.arg("--bcrypt-cost=4");
-        command
+        ]
     }
 }
 

@@ -1,26 +1,28 @@
 //! Three members with mTLS, their clients, and the fault of one member.
 
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
 use retcd_testkit::wait::until_blocking;
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Fault as LinkFault, NameServer, Pods, Process, clean_command,
+    CLUSTER_TIMEOUT, Cluster, Fault as LinkFault, Links, MemberFault, MemberPlan, Mtls, Plan, Pods,
+    Process, clean_command, page_cache,
 };
 
 use crate::device::Mode;
-use crate::hosts::Hosts;
-use crate::page_cache;
 use crate::schedule::{Disk, Fault, Role, Scenario};
-use crate::verdict::Report;
+use crate::verdict::{ELECTION_TIMEOUT_MS, Report};
 use crate::volume::Volume;
 
 /// The slots of the members, as the workload expects them.
 const TARGET: usize = 0;
 const OTHERS: [usize; 2] = [1, 2];
+/// The users of the workload besides root.
+const USERS: [&str; 4] = ["bulk", "app0", "app1", "app2"];
 /// The slots of the two ends of the narrow link: the workload, and the target's client port.
-const NARROW_LINK: [usize; 2] = [3, 4];
+const NARROW_LINK: [usize; 2] = [0, 1];
 /// The workload's transfers then take longer than its keepalive interval and timeout together.
 const DOWNLINK: LinkFault = LinkFault::Throttled { bytes_per_second: 100_000 };
 const UPLINK: LinkFault = LinkFault::Throttled { bytes_per_second: 25_000 };
@@ -37,17 +39,21 @@ const SLOW_ANSWER: Duration = Duration::from_secs(3);
 const ROLLOUT_PAUSE: Duration = Duration::from_secs(3);
 const READY: &str = "ready to serve client requests";
 
-/// The fields are dropped in order: processes first, then their disks and ports.
+/// Three members with mTLS.
+pub(crate) fn plan(binary: &Path) -> Plan {
+    let plan = Plan::of(vec![MemberPlan::of(binary); 3]);
+    plan.with_args(&[&format!("--election-timeout={ELECTION_TIMEOUT_MS}")])
+        .with_mtls(Mtls { clients: true, peers: true })
+}
+
+/// The fields are dropped in order: processes first, then their disks.
 pub(crate) struct Deployment {
     clients: Process,
-    /// By slot. Each is `None` only during its restart.
-    members: [Option<Process>; 3],
+    cluster: Cluster,
     volume: Option<Volume>,
-    hosts: Hosts,
+    narrow_link: Links,
     /// The output of the members' earlier processes.
     earlier_logs: [Vec<u8>; 3],
-    binary: PathBuf,
-    wal_dir: Option<PathBuf>,
     fault: Fault,
     logs: Option<PathBuf>,
 }
@@ -61,91 +67,91 @@ impl Deployment {
         logs: Option<PathBuf>,
     ) -> anyhow::Result<Self> {
         let fault = scenario.fault;
+        let (mut plan, has_pods) = (plan(binary), Pods::are_available());
+        if has_pods {
+            plan = plan.in_pods(NAME_LAG);
+        }
+        // A proxy hides the sender's address from the certificate check, so only faults get one.
         let is_partition = matches!(fault, Fault::CannotSend | Fault::CannotReceive);
-        let mut hosts = Hosts::new(is_partition || scenario.round_trip.is_some());
+        if is_partition || scenario.round_trip.is_some() {
+            plan = plan.with_links_by_process();
+        }
+        let (mut cluster, narrow_link) = (Cluster::prepare(plan), Links::new());
         if let Some(round_trip) = scenario.round_trip {
-            hosts.links.set_round_trip(round_trip);
+            cluster.links().set_round_trip(round_trip);
+            narrow_link.set_round_trip(round_trip);
+        }
+        for user in USERS {
+            cluster.authority().sign(user, &[]);
         }
 
-        let (mut volume, mut wal_dir) = (None, None);
+        let mut volume = None;
         if let Some(disk) = fault.disk() {
-            let on_volume = volume.insert(Volume::mount()?).path().join("etcd");
-            wal_dir = Some(match disk {
-                Disk::Wal => on_volume,
-                Disk::Database => {
-                    hosts.servers[TARGET].flags.data_dir = on_volume;
-                    hosts.servers[TARGET].dir().join("wal")
-                }
-            });
+            let path = volume.insert(Volume::mount()?).path();
+            let mut wal_dir = path.join("etcd");
+            if disk == Disk::Database {
+                let own = std::mem::replace(&mut cluster.flags_mut(TARGET).data_dir, wal_dir);
+                wal_dir = own.with_file_name("wal");
+                let variables = LITTLE_MEMORY.map(|(name, value)| (name.into(), value.into()));
+                cluster.plan_mut(TARGET).environment.extend(variables);
+            }
+            let target = cluster.plan_mut(TARGET);
+            target.args.push(format!("--wal-dir={}", wal_dir.display()));
+            target.volumes.push(path);
+            if !has_pods {
+                // If the tester is killed, an orphan would keep the mount namespace alive.
+                target.launcher = vec!["setpriv".into(), "--pdeathsig=KILL".into()];
+            }
         }
 
-        let narrow = hosts.add_client_proxy(TARGET, NARROW_LINK[1])?;
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let narrow = format!("https://{}", listener.local_addr()?);
+        narrow_link.add_proxy(NARROW_LINK[1], listener, cluster.endpoint(TARGET).parse()?);
         let leader = match scenario.target {
             Role::Leader => TARGET,
             Role::Follower => OTHERS[0],
         };
         let clients = Process::spawn(
             clean_command(workload)
-                .args(["-certificates", &hosts.ca.file(""), "-leader", &leader.to_string()])
+                .args([
+                    "-certificates",
+                    &cluster.authority().file(""),
+                    "-leader",
+                    &leader.to_string(),
+                ])
                 .args(["-action", fault.action(), "-narrow-link", &narrow])
                 .arg(format!("-auth={}", fault != Fault::HungWalWithoutAuth))
                 .arg(format!("-short-ttl={}", fault.short_ttl().as_secs()))
                 .arg(format!("-duration={}s", fault.duration().as_secs()))
-                .args(hosts.servers.iter().map(|server| &server.flags.client_url)),
+                .args((0..3).map(|slot| cluster.flags(slot).client_url)),
         );
-        hosts.links.register_process(clients.id(), NARROW_LINK[0]);
-        let mut deployment = Self {
-            clients,
-            members: Default::default(),
-            volume,
-            hosts,
-            earlier_logs: Default::default(),
-            binary: binary.to_owned(),
-            wal_dir,
-            fault,
-            logs,
-        };
-        for slot in 0..3 {
-            deployment.start_member(slot, Duration::ZERO);
-        }
-        Ok(deployment)
+        narrow_link.register_process(clients.id(), NARROW_LINK[0]);
+        cluster.start_all();
+        let earlier_logs = Default::default();
+        Ok(Self { clients, cluster, volume, narrow_link, earlier_logs, fault, logs })
     }
 
-    fn start_member(&mut self, slot: usize, lag: Duration) {
-        if let Some(earlier) = self.members[slot].take() {
-            self.earlier_logs[slot].extend(earlier.stderr());
+    /// Marks a member as down if it has exited, and keeps its log. Returns true in that case.
+    fn reap(&mut self, slot: usize) -> bool {
+        let has_exited = self.cluster.process(slot).ended().is_some();
+        if has_exited && let Some(process) = self.cluster.take_process(slot) {
+            self.earlier_logs[slot].extend(process.stderr());
         }
-        let mut command = self.hosts.command(&self.binary, slot);
-        if let (TARGET, Some(dir)) = (slot, &self.wal_dir) {
-            command.arg("--wal-dir").arg(dir);
-        }
-        if slot == TARGET && self.fault.disk() == Some(Disk::Database) {
-            command.envs(LITTLE_MEMORY);
-        }
-        let volume = self.volume.as_ref().filter(|_| slot == TARGET).map(Volume::path);
-        self.members[slot] = Some(self.hosts.start(slot, command, volume.as_deref(), lag));
-    }
-
-    fn member(&mut self, slot: usize) -> &mut Process {
-        self.members[slot].as_mut().expect("each member has been started")
-    }
-
-    fn names(&self) -> Option<&NameServer> {
-        self.hosts.pods.as_ref().map(Pods::names)
+        has_exited
     }
 
     /// Restarts these members together.
     fn restart(&mut self, slots: &[usize]) {
         for &slot in slots {
-            self.member(slot).terminate();
+            self.cluster.process(slot).terminate();
         }
         let mut stopping = slots.to_vec();
         while !stopping.is_empty() {
             let ended = until_blocking(CLUSTER_TIMEOUT, || {
-                let ended = stopping.iter().position(|slot| self.member(*slot).ended().is_some());
+                let ended = stopping.iter().position(|slot| self.reap(*slot));
                 ended.ok_or("a member has not exited after SIGTERM")
             });
-            self.start_member(stopping.remove(ended), NAME_LAG);
+            self.cluster.start_again(stopping.remove(ended));
         }
     }
 
@@ -165,7 +171,7 @@ impl Deployment {
             Fault::RollingRestart => {
                 for slot in 0..3 {
                     self.restart(&[slot]);
-                    self.member(slot).expect(READY, CLUSTER_TIMEOUT);
+                    self.cluster.process(slot).expect(READY, CLUSTER_TIMEOUT);
                     std::thread::sleep(ROLLOUT_PAUSE);
                 }
             }
@@ -180,9 +186,7 @@ impl Deployment {
 
     fn inject(&mut self) -> anyhow::Result<()> {
         let volume = self.volume.as_mut().context("the fault has no volume");
-        let target = self.members[TARGET].as_ref().context("the target has no process")?;
-        let Hosts { servers, links, pods, .. } = &self.hosts;
-        let names = pods.as_ref().map(Pods::names).context("the fault has no name server");
+        let cluster = &mut self.cluster;
         match self.fault {
             Fault::HungWal | Fault::HungWalWithoutAuth | Fault::HungDatabase => {
                 volume?.set_mode(Mode::Hung);
@@ -192,28 +196,18 @@ impl Deployment {
             Fault::FullWal | Fault::FullDatabase => volume?.fill()?,
             Fault::HungUncachedDatabase => {
                 let volume = volume?;
-                page_cache::evict(target.id(), &volume.path())?;
+                page_cache::evict(&volume.path(), Some(cluster.process(TARGET).id()))?;
                 volume.set_mode(Mode::Hung);
             }
-            Fault::DeletedDirectory => {
-                std::fs::remove_dir_all(&servers[TARGET].flags.data_dir)?;
-            }
-            Fault::CannotSend => {
-                for other in OTHERS {
-                    links.set(TARGET, other, LinkFault::Silent);
-                }
-            }
-            Fault::CannotReceive => {
-                for other in OTHERS {
-                    links.set(other, TARGET, LinkFault::Silent);
-                }
-            }
-            Fault::Pause => target.pause(),
-            Fault::NarrowDownload => links.among(&NARROW_LINK, DOWNLINK),
-            Fault::NarrowUpload => links.among(&NARROW_LINK, UPLINK),
+            Fault::DeletedDirectory => std::fs::remove_dir_all(cluster.data_dir(TARGET))?,
+            Fault::CannotSend => cluster.inject(TARGET, MemberFault::CannotSend),
+            Fault::CannotReceive => cluster.inject(TARGET, MemberFault::CannotReceive),
+            Fault::Pause => cluster.inject(TARGET, MemberFault::Pause),
+            Fault::NarrowDownload => self.narrow_link.among(&NARROW_LINK, DOWNLINK),
+            Fault::NarrowUpload => self.narrow_link.among(&NARROW_LINK, UPLINK),
             Fault::Burst | Fault::RoleChange | Fault::RollingRestart => {}
-            Fault::DnsOutage => names?.set_silent(true),
-            Fault::SlowDns => names?.set_delay(SLOW_ANSWER),
+            Fault::DnsOutage => cluster.names().set_silent(true),
+            Fault::SlowDns => cluster.names().set_delay(SLOW_ANSWER),
         }
         self.clients.send_line("begin");
         Ok(())
@@ -222,15 +216,9 @@ impl Deployment {
     /// Ends the fault. A member that has exited is restarted.
     fn heal(&mut self) -> anyhow::Result<()> {
         self.volume.as_mut().map_or(Ok(()), Volume::heal)?;
-        self.hosts.links.heal();
-        if let Some(names) = self.names() {
-            names.set_silent(false);
-            names.set_delay(Duration::ZERO);
-        }
-        self.member(TARGET).resume();
-        if self.member(TARGET).ended().is_some() {
-            self.start_member(TARGET, NAME_LAG);
-        }
+        self.narrow_link.heal();
+        self.reap(TARGET);
+        self.cluster.heal(TARGET);
         self.clients.send_line("end");
         Ok(())
     }
@@ -241,11 +229,11 @@ impl Deployment {
         serde_json::from_str(line.trim_start_matches(PREFIX)).context(line)
     }
 
-    fn save_logs(&self) -> std::io::Result<()> {
+    fn save_logs(&mut self) -> std::io::Result<()> {
         let Some(dir) = &self.logs else { return Ok(()) };
         std::fs::create_dir_all(dir)?;
-        for (slot, member) in self.members.iter().flatten().enumerate() {
-            let log = [&self.earlier_logs[slot][..], &member.stderr()].concat();
+        for (slot, log) in self.earlier_logs.iter_mut().enumerate() {
+            log.extend(self.cluster.try_process(slot).map_or_default(|it| it.stderr()));
             std::fs::write(dir.join(format!("m{slot}.log")), log)?;
         }
         std::fs::write(dir.join("clients.log"), self.clients.last_lines(usize::MAX))

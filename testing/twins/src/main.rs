@@ -4,12 +4,11 @@
 //! ```text
 //!   schedule.rs     the faults, and the scenarios of a seed
 //!   trial.rs        one scenario on two new clusters, side by side
-//!   deployment.rs   one cluster with its clients; injection of faults
-//!   hosts.rs        its members' addresses and processes, in pods if possible
+//!   deployment.rs   one cluster, in pods if possible, with its clients; injection of faults
 //!   verdict.rs      the comparison, and its confirmation by repeats
 //!   table.rs        the results in Markdown
 //!   memory/         heavy loads on members with small memory limits
-//!   volume.rs  device.rs  page_cache.rs    disks that hang, freeze, fail and fill up
+//!   volume.rs  device.rs    disks that hang, freeze, fail and fill up
 //! ```
 //!
 //! The clients are the Go program in `testing/system/go/client/twins`.
@@ -17,9 +16,7 @@
 
 mod deployment;
 mod device;
-mod hosts;
 mod memory;
-mod page_cache;
 mod schedule;
 mod table;
 mod trial;

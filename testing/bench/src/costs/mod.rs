@@ -10,14 +10,11 @@
 //! | `run` | the definition of a workload; records the values and failures of a run |
 //! | `cluster` | the servers of a run, and what they have used |
 //! | `watch_stream`, `probe` | calls that several workloads make |
-//! | `cgroup`, `page_cache` | memory pressure |
 //! | `table`, `chart` | the result |
 
-mod cgroup;
 mod chart;
 mod cluster;
 mod command;
-mod page_cache;
 mod probe;
 mod run;
 mod table;

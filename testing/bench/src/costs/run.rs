@@ -11,7 +11,7 @@ use futures_util::future::LocalBoxFuture;
 use super::cluster::Cluster;
 use super::table::Unit;
 use crate::conditions::Conditions;
-use crate::process::{Instance, ServerCommand};
+use crate::process::ServerCommand;
 use crate::report::rounded;
 
 #[derive(Clone, Copy)]
@@ -91,6 +91,11 @@ impl Run {
         result.with_context(|| format!("not finished after {timeout:?}"))?
     }
 
+    /// A cluster whose members are down.
+    pub(super) fn prepare(&self, members: usize, conditions: Conditions) -> Result<Cluster> {
+        crate::cluster::Cluster::new(&self.server, &self.dir, members, conditions).map(Cluster::new)
+    }
+
     /// Starts a single member.
     pub(super) async fn start(&self) -> Result<Cluster> {
         self.start_with(&self.server, 1).await
@@ -101,24 +106,16 @@ impl Run {
         server: &ServerCommand,
         members: usize,
     ) -> Result<Cluster> {
-        let instances = Instance::cluster(&self.dir, members, Conditions::default())?;
-        self.start_instances(server, instances).await
-    }
-
-    pub(super) async fn start_instances(
-        &self,
-        server: &ServerCommand,
-        instances: Vec<Instance>,
-    ) -> Result<Cluster> {
-        let mut cluster = Cluster::new(instances);
+        let mut cluster = self.prepare(members, Conditions::default())?;
         self.resume(server, &mut cluster).await?;
         Ok(cluster)
     }
 
     /// Starts the members that are not running, and waits until they are idle.
     pub(super) async fn resume(&self, server: &ServerCommand, cluster: &mut Cluster) -> Result<()> {
-        cluster.start(server)?;
-        self.pids.replace(cluster.pids());
+        cluster.members.command = server.clone();
+        cluster.members.start()?;
+        self.pids.replace(cluster.members.pids()?);
         self.log("started");
         cluster.settle_briefly().await
     }

@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::cluster::Cluster;
 use super::data_set::DataSet;
 use super::estimate::Estimate;
+use super::members::MEMBERS;
 use super::monitor::monitor;
 use super::steps::{Steps, final_hashes};
 use super::table::Table;
 use crate::cli::{Output, default_dir, duration};
+use crate::cluster::Cluster;
+use crate::conditions::Conditions;
 use crate::process::ServerCommand;
 
 #[derive(Debug, clap::Args)]
@@ -47,7 +49,8 @@ impl Size {
         let estimate = Estimate::new(data, is_retcd);
         estimate.check(&self.dir)?;
         let server = self.server.with_flags(&data.server_flags());
-        let cluster = Cluster::start(server, &self.dir)?;
+        let mut cluster = Cluster::new(&server, &self.dir, MEMBERS, Conditions::default())?;
+        cluster.start()?;
 
         let mut table = Table::new(&self.server.name, data);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

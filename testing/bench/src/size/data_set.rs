@@ -8,8 +8,9 @@ use anyhow::{Result, ensure};
 use retcd_api::etcdserverpb::PutRequest;
 use retcd_api::etcdserverpb::request_op::Request;
 
-use super::cluster::{Cluster, MEMBERS, retry};
+use super::members::{MEMBERS, retry};
 use crate::client::Method;
+use crate::cluster::Cluster;
 use crate::keys::KeySpace;
 use crate::requests::{check_count, noise, pod, repeat, txn};
 

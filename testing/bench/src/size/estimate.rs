@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::cluster::MEMBERS;
 use super::data_set::{DataSet, TXN_BYTES};
+use super::members::MEMBERS;
 use super::writes::RATE_PER_SECOND;
 
 /// A run ends when less space is free, so that it does not fill a shared disk.

@@ -8,16 +8,16 @@
 //! | `command` | the options, and the phases of a run |
 //! | `data_set` | the keys and values, and their initial load |
 //! | `estimate` | the disk space and memory that a run needs |
-//! | `cluster` | the members' processes and logs |
+//! | `members` | calls that wait out an election, and messages in the members' logs |
 //! | `writes` | updates at a fixed rate |
 //! | `steps` | the operations, and their order |
 //! | `monitor` | samples memory during a step, and ends a step that cannot succeed |
 //! | `table` | the result |
 
-mod cluster;
 mod command;
 mod data_set;
 mod estimate;
+mod members;
 mod monitor;
 mod steps;
 mod table;

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, MEMBERS, POLL_INTERVAL};
 use super::estimate::{RESERVE_BYTES, free_disk_bytes};
+use super::members::{MEMBERS, POLL_INTERVAL};
+use crate::cluster::Cluster;
 use crate::process::{Memory, cpu_time, memory};
 
 /// A member has stalled if it uses less than [`STALL_CPU`] in this time. Applying the writes, or
@@ -34,7 +35,7 @@ pub(super) async fn monitor<T>(
             ensure!(
                 samples[affected].progress_at.elapsed() < STALL_TIMEOUT,
                 "{} has made no progress for {STALL_TIMEOUT:?}",
-                cluster.instance(affected).name()
+                cluster.flags(affected).name
             );
             ensure!(free_disk_bytes(cluster.dir())? > RESERVE_BYTES, "the disk is nearly full");
             sleep(POLL_INTERVAL).await;

@@ -9,12 +9,13 @@ use retcd_api::etcdserverpb::{
 };
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, MEMBERS, POLL_INTERVAL, retry};
 use super::data_set::DataSet;
+use super::members::{MEMBERS, POLL_INTERVAL, retry};
 use super::monitor::monitor;
 use super::table::{Hash, Row};
 use super::writes::Writes;
 use crate::client::Method;
+use crate::cluster::Cluster;
 use crate::report::millis;
 
 /// Logged by etcd and retcd for each database that a member receives.
@@ -117,11 +118,13 @@ impl<'a> Steps<'a> {
         let cluster = self.cluster;
         let (leader, term) = cluster.leader().await?;
         let role = if affected == leader { "leader" } else { "follower" };
-        let title = format!("{} ({role})", cluster.instance(affected).name());
+        let title = format!("{} ({role})", cluster.flags(affected).name);
         eprintln!("{name}: {title}");
         let mut copies = cluster.count_in_log(affected, COPY_MESSAGE)?;
         let targets = (0..MEMBERS).filter(|&index| member != Member::Offline(index));
-        self.writes.switch(targets.map(|index| cluster.endpoint(index)).collect()).await?;
+        self.writes
+            .switch(targets.map(|index| cluster.endpoint(index)).collect::<Result<_>>()?)
+            .await?;
 
         let begun = Instant::now();
         let (peaks, result) = monitor(cluster, affected, operation(affected)).await;
@@ -161,10 +164,11 @@ async fn replace(cluster: &Cluster, member: usize) -> Result<()> {
     let id = cluster.member_id(member).await?;
     let other = cluster.connect((member + 1) % MEMBERS).await?;
     // A removed member exits by itself, so it is stopped first.
-    cluster.destroy(member)?;
+    cluster.kill(member);
+    std::fs::remove_dir_all(cluster.flags(member).data_dir).context("cannot delete the data")?;
     // The cluster refuses changes until its members have been connected for a few seconds.
     retry(async || other.send(Method::MemberRemove, &MemberRemoveRequest { id }).await).await?;
-    let peer_ur_ls = vec![cluster.instance(member).peer_url().to_owned()];
+    let peer_ur_ls = vec![cluster.flags(member).advertised_peer_url];
     let add = MemberAddRequest { peer_ur_ls, is_learner: true };
     let added: MemberAddResponse =
         retry(async || other.request(Method::MemberAdd, &add).await).await?;

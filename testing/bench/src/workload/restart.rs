@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
-use crate::process::{Instance, Memory, Server, ServerCommand, StartTimes, memory};
+use crate::cluster::{Cluster, StartTimes};
+use crate::process::{Memory, ServerCommand, memory};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Restart {
@@ -26,9 +27,9 @@ pub(crate) struct Restarted {
 }
 
 /// Starts a server with existing data, measures, and stops it.
-pub(crate) fn once(command: &ServerCommand, instance: &Instance) -> Result<Restarted> {
-    let (server, times) = Server::start(command, instance)?;
-    let memory = memory(server.pid())?;
-    server.stop()?;
+pub(crate) fn once(cluster: &mut Cluster) -> Result<Restarted> {
+    let times = cluster.start()?;
+    let memory = memory(cluster.pids()?[0])?;
+    cluster.stop_all()?;
     Ok(Restarted { times, memory })
 }

@@ -12,9 +12,9 @@ impl Cluster {
     /// Starts a machine that joins by itself. Returns its slot at once: see [`Self::joined`].
     pub fn join(&mut self, plan: MemberPlan) -> usize {
         let slot = self.nodes.len();
-        let mut node = Node::new(slot, plan, self.links.as_ref());
+        let mut node = Node::new(slot, plan, &self.network);
         node.bootstrap_flags = self.join_flags();
-        node.start();
+        node.start(&self.network);
         self.nodes.push(node);
         slot
     }

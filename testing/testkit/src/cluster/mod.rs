@@ -1,4 +1,4 @@
-//! A cluster of server processes on loopback.
+//! A cluster of server processes, on loopback or in pods.
 //!
 //! A member is identified by its *slot*: 0 for the first one that was made, 1 for the second, and so on. Slots are not
 //! reused: a member that replaces another one gets the next slot.
@@ -20,7 +20,9 @@
 //! # }
 //! ```
 
+mod faults;
 mod joining;
+mod network;
 mod node;
 mod plan;
 
@@ -35,13 +37,15 @@ use retcd_api::etcdserverpb::{
     MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
     StatusRequest, StatusResponse,
 };
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
-pub use plan::{MemberPlan, Plan};
+pub use faults::MemberFault;
+pub use plan::{MemberPlan, Mtls, Plan};
 
 use crate::wait::Deadline;
-use crate::{Links, Process, ServerFlags, TIMEOUT};
+use crate::{Authority, Links, NameServer, Process, ServerFlags, TIMEOUT};
+use network::Network;
 use node::{Node, State};
 
 /// How long tests wait for what a cluster does within seconds, such as an election. Long, because test machines are
@@ -56,33 +60,43 @@ const LINES_SHOWN: usize = 60;
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
-    links: Option<Links>,
+    network: Network,
+    uses_join: bool,
 }
 
 impl Cluster {
-    /// Starts all members at once, and waits until they serve and agree on a leader. Like all functions here, it must
-    /// run inside a tokio runtime.
+    /// Starts all members at once, and waits until they serve and agree on a leader. Like all
+    /// functions here that call a member, it must run inside a tokio runtime.
     ///
     /// # Panics
     /// They do not in time.
     pub async fn start(plan: Plan) -> Self {
-        let links = plan.has_links.then(Links::new);
-        let members = plan.members.into_iter().enumerate();
-        let nodes = members.map(|(slot, plan)| Node::new(slot, plan, links.as_ref())).collect();
-        let mut cluster = Cluster { nodes, links };
-        let bootstrap_flags =
-            if plan.uses_join { cluster.join_flags() } else { cluster.bootstrap_flags("new") };
-        for node in &mut cluster.nodes {
-            node.bootstrap_flags.clone_from(&bootstrap_flags);
-            node.start();
-        }
-        if plan.uses_join {
+        let mut cluster = Self::prepare(plan);
+        cluster.start_all();
+        if cluster.uses_join {
             for slot in cluster.slots() {
                 cluster.joined(slot).await;
             }
         }
         cluster.leader().await;
         cluster
+    }
+
+    /// Chooses ports and directories, and signs certificates. All members are down.
+    pub fn prepare(plan: Plan) -> Self {
+        let network = Network::new(&plan);
+        let members = plan.members.into_iter().enumerate();
+        let nodes = members.map(|(slot, plan)| Node::new(slot, plan, &network)).collect();
+        Cluster { nodes, network, uses_join: plan.uses_join }
+    }
+
+    /// Starts the members of a prepared cluster. Does not wait until they serve.
+    pub fn start_all(&mut self) {
+        let flags = if self.uses_join { self.join_flags() } else { self.bootstrap_flags("new") };
+        for node in &mut self.nodes {
+            node.bootstrap_flags.clone_from(&flags);
+            node.start(&self.network);
+        }
     }
 
     /// The slots of all members except removed ones.
@@ -129,22 +143,93 @@ impl Cluster {
         self.nodes[slot].flags()
     }
 
+    /// Changes the flags of a member, from its next start on.
+    pub fn flags_mut(&mut self, slot: usize) -> &mut ServerFlags {
+        &mut self.nodes[slot].server.flags
+    }
+
+    /// Changes how a member is started, from its next start on.
+    pub fn plan_mut(&mut self, slot: usize) -> &mut MemberPlan {
+        &mut self.nodes[slot].plan
+    }
+
+    /// The name, data directory, URLs and certificates of a member, for [`Self::adopt`].
+    pub fn args(&self, slot: usize) -> Vec<String> {
+        self.flags(slot).args().into_iter().chain(self.network.tls_flags()).collect()
+    }
+
+    /// The value of `--initial-cluster`, with all current members.
+    pub fn initial_cluster(&self) -> String {
+        let entry = |slot| self.flags(slot).cluster_entry();
+        self.slots().into_iter().map(entry).collect::<Vec<_>>().join(",")
+    }
+
+    /// The flags with which `etcdutl snapshot restore` creates a member's data directory.
+    pub fn restore_flags(&self, slot: usize) -> [String; 4] {
+        [
+            format!("--name={}", self.name(slot)),
+            format!("--data-dir={}", self.data_dir(slot).display()),
+            format!("--initial-cluster={}", self.initial_cluster()),
+            format!("--initial-advertise-peer-urls={}", self.peer_url(slot)),
+        ]
+    }
+
+    /// The CA of [`Plan::with_mtls`]. It has signed `member`, and `root` for clients.
+    pub fn authority(&self) -> &Authority {
+        self.network.ca.as_ref().expect("the cluster has mutual TLS")
+    }
+
+    /// The name server of [`Plan::in_pods`].
+    pub fn names(&self) -> &NameServer {
+        self.network.pods.as_ref().expect("the cluster is in pods").names()
+    }
+
     /// The proxies between the members.
     ///
     /// # Panics
     /// The cluster was made without [`Plan::with_links`].
     pub fn links(&self) -> &Links {
-        self.links.as_ref().expect("the cluster has links")
+        self.network.links.as_ref().expect("the cluster has links")
     }
 
     /// A connection to one member. It is opened by the first call, and again after the member restarts.
     pub fn channel(&self, slot: usize) -> Channel {
-        self.nodes[slot].channel.clone()
+        let connect = || self.grpc_endpoint(slot).connect_timeout(CALL_TIMEOUT).connect_lazy();
+        self.nodes[slot].channel.get_or_init(connect).clone()
+    }
+
+    /// The address and TLS settings of a member, for further connections.
+    pub fn grpc_endpoint(&self, slot: usize) -> Endpoint {
+        let url = self.flags(slot).client_url;
+        let endpoint = Endpoint::from_shared(url).expect("the URL is well formed");
+        match self.network.client_tls() {
+            Some(tls) => endpoint.tls_config(tls).expect("the certificates are well formed"),
+            None => endpoint,
+        }
     }
 
     /// The process of a member that has one.
     pub fn process(&mut self, slot: usize) -> &mut Process {
+        self.try_process(slot).unwrap_or_else(|| panic!("member {slot} has no process"))
+    }
+
+    /// The process of a member, unless it is down or removed.
+    pub fn try_process(&mut self, slot: usize) -> Option<&mut Process> {
         self.nodes[slot].process()
+    }
+
+    /// Marks a member as down, and returns its process. Dropping that kills it, and silences a pod.
+    pub fn take_process(&mut self, slot: usize) -> Option<Process> {
+        self.try_process(slot)?;
+        match std::mem::replace(&mut self.nodes[slot].state, State::Down) {
+            State::Running(process) | State::Paused(process) => Some(process),
+            State::Down | State::Removed => None,
+        }
+    }
+
+    /// Takes a process that the caller has started as that of a member that is down.
+    pub fn adopt(&mut self, slot: usize, process: Process) {
+        self.nodes[slot].state = State::Running(process);
     }
 
     /// Waits until all running members agree on a leader, and returns it. Ignores members that are paused or down.
@@ -188,7 +273,7 @@ impl Cluster {
         let node = &mut self.nodes[slot];
         if node.id != id {
             node.id = id;
-            if let Some(links) = &self.links {
+            if let Some(links) = &self.network.links {
                 links.register_name(&format!("{id:x}"), slot);
             }
         }
@@ -259,19 +344,19 @@ impl Cluster {
 
     /// Starts a member that is down again, on its data. Does not wait until it serves.
     pub fn start_again(&mut self, slot: usize) {
-        self.nodes[slot].start();
+        self.nodes[slot].start(&self.network);
     }
 
     /// Starts a member that is down again, on its data, with another server program. Does not wait until it serves.
     pub fn start_again_as(&mut self, slot: usize, binary: &Path) {
-        self.nodes[slot].set_binary(binary);
-        self.nodes[slot].start();
+        binary.clone_into(&mut self.nodes[slot].plan.binary);
+        self.nodes[slot].start(&self.network);
     }
 
     /// Starts a member that is down again, on its data, with another program or other flags. Does not wait until it serves.
     pub fn start_again_with(&mut self, slot: usize, plan: MemberPlan) {
         self.nodes[slot].plan = plan;
-        self.nodes[slot].start();
+        self.nodes[slot].start(&self.network);
     }
 
     /// Stops a member, starts it again, and waits until it serves and knows the leader.
@@ -286,7 +371,7 @@ impl Cluster {
     /// May take some seconds: a cluster refuses new voters until its members have been connected for five seconds.
     pub async fn add(&mut self, plan: MemberPlan, is_learner: bool) -> usize {
         let slot = self.nodes.len();
-        let node = Node::new(slot, plan, self.links.as_ref());
+        let node = Node::new(slot, plan, &self.network);
         let request = MemberAddRequest { peer_ur_ls: vec![node.advertised_peer_url()], is_learner };
         self.reconfigure("add a member", async |mut cluster| {
             match with_timeout(cluster.member_add(request.clone())).await {
@@ -298,7 +383,7 @@ impl Cluster {
         .await;
         self.nodes.push(node);
         self.nodes[slot].bootstrap_flags = self.bootstrap_flags("existing");
-        self.nodes[slot].start();
+        self.nodes[slot].start(&self.network);
         self.serving(slot).await;
         slot
     }
@@ -380,9 +465,7 @@ impl Cluster {
 
     /// `--initial-cluster` with all current members, and `--initial-cluster-state`.
     fn bootstrap_flags(&self, state: &str) -> Vec<String> {
-        let members = self.nodes.iter().filter(|node| !node.is_removed());
-        let members: Vec<String> = members.map(|node| node.flags().cluster_entry()).collect();
-        ["--initial-cluster", &members.join(","), "--initial-cluster-state", state]
+        ["--initial-cluster", &self.initial_cluster(), "--initial-cluster-state", state]
             .map(str::to_owned)
             .to_vec()
     }

@@ -1,25 +1,29 @@
 //! One member of a cluster: its process, and what is needed to start it again.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
+use std::sync::OnceLock;
 
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
-use super::{CALL_TIMEOUT, MemberPlan};
-use crate::{Links, Port, Process, Server, ServerFlags};
+use super::MemberPlan;
+use super::network::Network;
+use crate::{Port, Process, Server, ServerFlags, clean_command};
 
 #[derive(Debug)]
 pub(super) struct Node {
+    slot: usize,
     pub(super) plan: MemberPlan,
-    /// The port of the proxy in front of the peer port, if the cluster has links.
-    proxy_port: Option<Port>,
+    /// The port of the proxy in front of the peer port, if the cluster has links on loopback.
+    _proxy_port: Option<Port>,
     /// `--initial-cluster` and `--initial-cluster-state`, or `--join`; decided when the member is first started.
     pub(super) bootstrap_flags: Vec<String>,
     pub(super) id: u64,
     pub(super) state: State,
-    /// Connects on the first call, and again after a restart.
-    pub(super) channel: Channel,
-    server: Server,
+    has_started: bool,
+    /// Made on first use, because that needs a runtime.
+    pub(super) channel: OnceLock<Channel>,
+    pub(super) server: Server,
 }
 
 #[derive(Debug)]
@@ -34,16 +38,17 @@ pub(super) enum State {
 
 impl Node {
     /// Chooses a name and ports. Does not start the process.
-    pub(super) fn new(slot: usize, plan: MemberPlan, links: Option<&Links>) -> Self {
-        let server = Server::new(&format!("m{slot}"));
-        let endpoint = Endpoint::from_shared(server.client.url()).expect("the URL is well formed");
+    pub(super) fn new(slot: usize, plan: MemberPlan, network: &Network) -> Self {
+        let (server, proxy_port) = network.place(slot);
         Node {
+            slot,
             plan,
-            proxy_port: links.map(|links| links.add_member(slot, server.peer.number())),
+            _proxy_port: proxy_port,
             bootstrap_flags: Vec::new(),
             id: 0,
             state: State::Down,
-            channel: endpoint.connect_timeout(CALL_TIMEOUT).connect_lazy(),
+            has_started: false,
+            channel: OnceLock::new(),
             server,
         }
     }
@@ -59,11 +64,7 @@ impl Node {
 
     /// The peer URL at which other members reach this one.
     pub(super) fn advertised_peer_url(&self) -> String {
-        self.peer_url(self.proxy_port.as_ref().unwrap_or(&self.server.peer))
-    }
-
-    fn peer_url(&self, port: &Port) -> String {
-        if self.plan.has_peer_tls { port.https_url() } else { port.url() }
+        self.flags().advertised_peer_url
     }
 
     pub(super) fn data_dir(&self) -> PathBuf {
@@ -78,35 +79,38 @@ impl Node {
         matches!(self.state, State::Running(_))
     }
 
-    pub(super) fn process(&mut self) -> &mut Process {
+    pub(super) fn process(&mut self) -> Option<&mut Process> {
         match &mut self.state {
-            State::Running(process) | State::Paused(process) => process,
-            State::Down | State::Removed => panic!("{} has no process", self.server.flags.name),
+            State::Running(process) | State::Paused(process) => Some(process),
+            State::Down | State::Removed => None,
         }
     }
 
-    pub(super) fn start(&mut self) {
+    pub(super) fn start(&mut self, network: &Network) {
         assert!(matches!(self.state, State::Down), "{} has a process, or is removed", self.name());
-        self.state = State::Running(Process::spawn(&mut self.command()));
-    }
-
-    /// Changes the server program, from the next start on.
-    pub(super) fn set_binary(&mut self, binary: &Path) {
-        binary.clone_into(&mut self.plan.binary);
+        let (command, is_restart) = (self.command(network), self.has_started);
+        let process = network.run(self.slot, &self.server, &self.plan, command, is_restart);
+        (self.state, self.has_started) = (State::Running(process), true);
     }
 
     pub(super) fn flags(&self) -> ServerFlags {
-        ServerFlags {
-            listen_peer_url: self.peer_url(&self.server.peer),
-            advertised_peer_url: self.advertised_peer_url(),
-            ..self.server.flags.clone()
+        let mut flags = self.server.flags.clone();
+        if self.plan.has_peer_tls {
+            for url in [&mut flags.listen_peer_url, &mut flags.advertised_peer_url] {
+                *url = url.replace("http://", "https://");
+            }
         }
+        flags
     }
 
-    fn command(&self) -> Command {
+    fn command(&self, network: &Network) -> Command {
         let mut command = self.flags().command(&self.plan.binary);
+        if let [launcher, args @ ..] = &self.plan.launcher[..] {
+            let server = std::mem::replace(&mut command, clean_command(launcher.as_ref()));
+            command.args(args).arg(server.get_program()).args(server.get_args());
+        }
         command.envs(self.plan.environment.iter().map(|(name, value)| (name, value)));
-        command.args(&self.bootstrap_flags).args(&self.plan.args);
+        command.args(&self.bootstrap_flags).args(network.tls_flags()).args(&self.plan.args);
         command
     }
 }

@@ -1,15 +1,33 @@
 //! Describes the members of a cluster before it is started.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::server_binary;
 
-/// The members of a cluster, and whether faults can be injected between them.
+/// The members of a cluster, where they run, and how they are connected.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub(super) members: Vec<MemberPlan>,
-    pub(super) has_links: bool,
+    pub(super) links: Option<Senders>,
     pub(super) uses_join: bool,
+    /// `None` on loopback.
+    pub(super) pod_name_lag: Option<Duration>,
+    pub(super) mtls: Mtls,
+}
+
+/// How the links identify the sender of a connection.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Senders {
+    ByHeaders,
+    ByProcess,
+}
+
+/// The listeners that require mutual TLS.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Mtls {
+    pub clients: bool,
+    pub peers: bool,
 }
 
 /// How to start one member.
@@ -20,6 +38,12 @@ pub struct MemberPlan {
     pub args: Vec<String>,
     /// Variables beyond those of the test.
     pub environment: Vec<(String, String)>,
+    /// The words before the command, for a program such as `env` that replaces itself with it.
+    pub launcher: Vec<String>,
+    /// The directories that its pod may write to, besides its own.
+    pub volumes: Vec<PathBuf>,
+    /// The memory limit of its pod in bytes, if it differs from the default.
+    pub memory_limit: Option<u64>,
     /// Its peer URL is https.
     pub(super) has_peer_tls: bool,
 }
@@ -36,6 +60,9 @@ impl MemberPlan {
             binary: binary.to_owned(),
             args: Vec::new(),
             environment: Vec::new(),
+            launcher: Vec::new(),
+            volumes: Vec::new(),
+            memory_limit: None,
             has_peer_tls: false,
         }
     }
@@ -72,7 +99,7 @@ impl Plan {
 
     /// Members that may differ.
     pub fn of(members: Vec<MemberPlan>) -> Self {
-        Plan { members, has_links: false, uses_join: false }
+        Plan { members, links: None, uses_join: false, pod_name_lag: None, mtls: Mtls::default() }
     }
 
     /// Adds flags to every member.
@@ -103,7 +130,28 @@ impl Plan {
     /// Connects the members through [`crate::Links`], which can inject faults.
     #[must_use]
     pub fn with_links(mut self) -> Self {
-        self.has_links = true;
+        self.links = Some(Senders::ByHeaders);
+        self
+    }
+
+    /// Like [`Self::with_links`], but every connection has a sender, also with TLS. Needs Linux.
+    #[must_use]
+    pub fn with_links_by_process(mut self) -> Self {
+        self.links = Some(Senders::ByProcess);
+        self
+    }
+
+    /// Runs the members in [`crate::Pods`]. The name of a restarted pod stays stale for `name_lag`.
+    #[must_use]
+    pub fn in_pods(mut self, name_lag: Duration) -> Self {
+        self.pod_name_lag = Some(name_lag);
+        self
+    }
+
+    /// Requires the certificates of [`crate::Cluster::authority`].
+    #[must_use]
+    pub fn with_mtls(mut self, mtls: Mtls) -> Self {
+        self.mtls = mtls;
         self
     }
 }

@@ -14,15 +14,15 @@ use retcd_api::etcdserverpb::watch_client::WatchClient;
 use retcd_api::etcdserverpb::watch_request::RequestUnion;
 use retcd_api::etcdserverpb::{self as pb, WatchResponse};
 use retcd_checkers::Rng;
+use retcd_testkit::Cluster;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
 use super::Outcome;
 use super::round::{Event, Load, Round};
-use crate::hosts::Hosts;
 
 /// No request of a load begins after this time.
 const LOAD_TIME: Duration = Duration::from_secs(10);
@@ -57,28 +57,17 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(hosts: &Hosts, small_keys: u64) -> anyhow::Result<Self> {
-        let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(hosts.ca.pem("ca.crt")))
-            .identity(Identity::from_pem(hosts.ca.pem("root.crt"), hosts.ca.pem("root.key")));
-        let mut endpoints = Vec::new();
-        for server in &hosts.servers {
-            // With large windows, a client that reads nothing would still take much of the output.
-            let endpoint = Endpoint::from_shared(server.flags.client_url.clone())?
-                .initial_stream_window_size(256 << 10)
-                .initial_connection_window_size(1 << 30);
-            endpoints.push(endpoint.tls_config(tls.clone())?);
-        }
+    pub(super) fn new(cluster: &Cluster, small_keys: u64) -> Self {
+        // With large windows, a client that reads nothing would still take much of the output.
+        let endpoint = |slot| {
+            let endpoint = cluster.grpc_endpoint(slot).initial_stream_window_size(256 << 10);
+            endpoint.initial_connection_window_size(1 << 30)
+        };
+        let endpoints = cluster.slots().into_iter().map(endpoint).collect();
         let mut rng = Rng::from_seed(0);
         let filler = (0..4 * LARGE.value_bytes).map(|_| rng.below(16).to_le_bytes()[0]).collect();
         let small = Keys { prefix: "small", count: small_keys, value_bytes: 100 };
-        Ok(Clients {
-            endpoints,
-            small,
-            filler,
-            outcome: Mutex::default(),
-            revision: AtomicI64::new(1),
-        })
+        Clients { endpoints, small, filler, outcome: Mutex::default(), revision: AtomicI64::new(1) }
     }
 
     pub(super) fn take_outcome(&self) -> Outcome {

@@ -1,18 +1,18 @@
 //! Three members in pods with memory limits. A member that exits is counted and started again.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use retcd_testkit::{CLUSTER_TIMEOUT, Process, clean_command};
+use retcd_testkit::{CLUSTER_TIMEOUT, MemberFault, Process, clean_command};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::Outcome;
 use super::clients::Clients;
 use super::round::{Event, Round};
-use crate::hosts::Hosts;
+use crate::deployment::plan;
 
 const POLL: Duration = Duration::from_millis(50);
 /// How long a member stays down after it was killed for memory.
@@ -29,19 +29,14 @@ const BACKUP: [(&str, &str); 3] = [
     ("ETCD_BACKUP_MAX_COPIES", "2"),
 ];
 
-enum Member {
-    Running(Process),
-    DownUntil(Instant),
-}
-
 /// The fields are dropped in order: clients, processes, and then their disks.
 pub(super) struct Cluster {
     runtime: Runtime,
     clients: Arc<Clients>,
-    members: [Member; 3],
-    hosts: Hosts,
+    members: retcd_testkit::Cluster,
+    /// When each member may start again, if it is down.
+    restarts: [Instant; 3],
     backup: TempDir,
-    binary: PathBuf,
     outcome: Outcome,
 }
 
@@ -49,17 +44,25 @@ impl Cluster {
     /// `limits` are in MiB.
     pub(super) fn start(binary: &Path, limits: [u64; 3], small_keys: u64) -> anyhow::Result<Self> {
         ensure!(binary.is_file(), "{} does not exist", binary.display());
-        let mut hosts = Hosts::new(false);
-        hosts.memory_limits = Some(limits.map(|limit| limit << 20));
-        let runtime = Runtime::new()?;
-        let clients = Arc::new(runtime.block_on(async { Clients::new(&hosts, small_keys) })?);
+        let backup = TempDir::new()?;
+        let plan = plan(binary)
+            .in_pods(Duration::ZERO)
+            .with_args(&FLAGS)
+            .with_environment(&BACKUP.map(|(name, value)| (name, value.to_owned())))
+            .with_environment(&[("ETCD_BACKUP_URL", backup.path().display().to_string())]);
+        let mut members = retcd_testkit::Cluster::prepare(plan);
+        for (slot, limit) in limits.into_iter().enumerate() {
+            members.plan_mut(slot).memory_limit = Some(limit << 20);
+            members.plan_mut(slot).volumes.push(backup.path().to_owned());
+        }
+        members.start_all();
+        let clients = Arc::new(Clients::new(&members, small_keys));
         let mut cluster = Cluster {
-            runtime,
+            runtime: Runtime::new()?,
             clients: clients.clone(),
-            members: [(); 3].map(|()| Member::DownUntil(Instant::now())),
-            hosts,
-            backup: TempDir::new()?,
-            binary: binary.to_owned(),
+            members,
+            restarts: [Instant::now(); 3],
+            backup,
             outcome: Outcome::default(),
         };
         ensure!(
@@ -77,9 +80,12 @@ impl Cluster {
         let (began, target) = (Instant::now(), round.target);
         match round.event {
             Event::SlowDisk => self.limit_disk(target, SLOW_DISK_BYTES_PER_SECOND),
-            Event::CatchUp => self.members[target] = Member::DownUntil(began + OUTAGE),
-            Event::Pause => self.process(target).into_iter().for_each(Process::pause),
-            Event::Nothing
+            Event::CatchUp => self.kill_until(target, began + OUTAGE),
+            Event::Pause if self.members.try_process(target).is_some() => {
+                self.members.inject(target, MemberFault::Pause);
+            }
+            Event::Pause
+            | Event::Nothing
             | Event::Restart
             | Event::Defragmentation
             | Event::Snapshot
@@ -88,10 +94,12 @@ impl Cluster {
         let load = self.runtime.spawn(self.clients.clone().run(round));
         self.supervise_until(|| began.elapsed() >= OUTAGE / 5);
         if round.event == Event::Restart {
-            self.members[target] = Member::DownUntil(began);
+            self.kill_until(target, began);
         }
         self.supervise_until(|| began.elapsed() >= OUTAGE);
-        self.process(target).into_iter().for_each(Process::resume);
+        if self.members.try_process(target).is_some() {
+            self.members.heal(target);
+        }
         self.supervise_until(|| load.is_finished());
         self.runtime.block_on(load).expect("no client panics");
         if round.event == Event::SlowDisk {
@@ -111,8 +119,8 @@ impl Cluster {
     }
 
     pub(super) fn verify_backup(&mut self, etcdutl: &Path) -> anyhow::Result<()> {
-        for member in &mut self.members {
-            if let Member::Running(process) = member {
+        for slot in 0..3 {
+            if let Some(process) = self.members.try_process(slot) {
                 process.terminate();
                 process.wait(CLUSTER_TIMEOUT);
             }
@@ -129,16 +137,15 @@ impl Cluster {
         Outcome { kills, peaks, unsettled, last_exit, ..self.clients.take_outcome() }
     }
 
-    fn process(&self, slot: usize) -> Option<&Process> {
-        match &self.members[slot] {
-            Member::Running(process) => Some(process),
-            Member::DownUntil(_) => None,
-        }
+    fn kill_until(&mut self, slot: usize, restart: Instant) {
+        self.members.take_process(slot);
+        self.restarts[slot] = restart;
     }
 
-    fn limit_disk(&self, slot: usize, bytes_per_second: u64) {
-        let dir = self.hosts.servers[slot].dir();
-        if let Some(Err(error)) = self.process(slot).map(|it| it.limit_disk(dir, bytes_per_second))
+    fn limit_disk(&mut self, slot: usize, bytes_per_second: u64) {
+        let dir = self.members.data_dir(slot).with_file_name("");
+        if let Some(process) = self.members.try_process(slot)
+            && let Err(error) = process.limit_disk(&dir, bytes_per_second)
         {
             println!("  skipped: cannot limit the disk of m{slot}: {error}");
         }
@@ -165,25 +172,17 @@ impl Cluster {
     }
 
     fn supervise(&mut self, slot: usize) {
-        match &mut self.members[slot] {
-            Member::Running(process) => {
-                let peak = &mut self.outcome.peaks[slot];
-                *peak = anonymous_mebibytes(process).unwrap_or(0).max(*peak);
-                if let Some(status) = process.ended() {
-                    self.outcome.kills[slot] += 1;
-                    self.outcome.last_exit =
-                        format!("m{slot} ended, {status}:\n{}", process.last_lines(5));
-                    self.members[slot] = Member::DownUntil(Instant::now() + BACKOFF);
-                }
+        if let Some(process) = self.members.try_process(slot) {
+            let peak = &mut self.outcome.peaks[slot];
+            *peak = anonymous_mebibytes(process).unwrap_or(0).max(*peak);
+            if let Some(status) = process.ended() {
+                self.outcome.kills[slot] += 1;
+                self.outcome.last_exit =
+                    format!("m{slot} ended, {status}:\n{}", process.last_lines(5));
+                self.kill_until(slot, Instant::now() + BACKOFF);
             }
-            Member::DownUntil(time) if *time <= Instant::now() => {
-                let (mut command, backup) =
-                    (self.hosts.command(&self.binary, slot), self.backup.path());
-                command.args(FLAGS).envs(BACKUP).env("ETCD_BACKUP_URL", backup);
-                let process = self.hosts.start(slot, command, Some(backup), Duration::ZERO);
-                self.members[slot] = Member::Running(process);
-            }
-            Member::DownUntil(_) => {}
+        } else if self.restarts[slot] <= Instant::now() {
+            self.members.start_again(slot);
         }
     }
 }

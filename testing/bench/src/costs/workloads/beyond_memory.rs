@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use retcd_api::etcdserverpb::request_op::Request;
+use retcd_testkit::Cgroup;
 use tokio::time::sleep;
 
 use super::pods::{PODS, random_gets};
 use crate::client::{CallError, Channel, Method};
-use crate::costs::cgroup::Cgroup;
 use crate::costs::cluster::Cluster;
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Count, Cpu, Kib, Mib, Seconds};
@@ -51,10 +51,10 @@ async fn under_pressure(run: &Run) -> Result<()> {
         // By default etcd keeps 5,000 entries in memory, and these have many pods each.
         "--snapshot-catchup-entries=500".to_owned(),
     ]);
-    match Cgroup::create(limit) {
+    match Cgroup::with_memory_limit(limit) {
         Ok(group) => {
             run.log(&format!("a cgroup limits memory to {} MiB", limit >> 20));
-            let cluster = run.start_with(&group.confine(&server), 1).await?;
+            let cluster = run.start_with(&server.with_launcher(&group.launcher()), 1).await?;
             measure(run, &cluster, pods).await
         }
         Err(error) => {

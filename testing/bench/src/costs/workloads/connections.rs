@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::try_join_all;
-use rcgen::{KeyPair, PKCS_RSA_SHA256, RsaKeySize};
+use rcgen::RsaKeySize;
 use tokio::time::sleep;
 
-use crate::certificates::Certificates;
 use crate::client::Method;
 use crate::conditions::Conditions;
 use crate::costs::run::{Run, Workload};
 use crate::costs::table::Unit::{Cpu, Mib};
 use crate::costs::watch_stream::{WatchStream, watch};
-use crate::process::Instance;
 use crate::requests::{CLIENTS, put, repeat};
 
 pub(super) const WORKLOADS: &[Workload] = &[
@@ -78,10 +76,9 @@ async fn idle_streams(run: &Run) -> Result<()> {
 }
 
 async fn handshakes(run: &Run, bits: RsaKeySize) -> Result<()> {
-    let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, bits)?;
-    let mut instance = Instance::new(&run.dir, Conditions::default())?;
-    instance.set_client_tls(Certificates::with_member_key(&run.dir, key)?);
-    let cluster = run.start_instances(&run.server, vec![instance]).await?;
+    let mut cluster = run.prepare(1, Conditions { client_tls: true, ..Conditions::default() })?;
+    cluster.members.use_rsa_key(bits);
+    run.resume(&run.server, &mut cluster).await?;
     // Each connection has its own TLS configuration, so no session is resumed.
     let connect = async |_| cluster.connect().await?.revision().await.map(drop);
     run.record("handshake", cluster.read_cpu(repeat(run.size, 4, connect)).await?);

@@ -76,7 +76,7 @@ async fn empty_member(run: &Run) -> Result<()> {
         client.revision().await?;
     }
     cluster.settle().await?;
-    let pid = cluster.pids()[0];
+    let pid = cluster.pid()?;
     let is_preloaded = fs::read_to_string(format!("/proc/{pid}/maps"))?.contains("cores.so");
     let is_go = || {
         fs::read(format!("/proc/{pid}/exe"))

@@ -15,7 +15,6 @@ use crate::client::Method;
 use crate::conditions::Conditions;
 use crate::costs::cluster::Cluster;
 use crate::costs::run::Run;
-use crate::process::Instance;
 use crate::report::mib;
 use crate::requests::check_count;
 
@@ -41,17 +40,15 @@ pub(super) async fn save_and_restore(run: &Run, cluster: &Cluster, prefix: &str)
 
 async fn restore(run: &Run, snapshot: &Path, prefix: &str) -> Result<()> {
     let etcdutl = Path::new(&run.server.command[0]).with_file_name("etcdutl");
-    let instance = Instance::new(&run.dir, Conditions::default())?;
+    let mut restored = run.prepare(1, Conditions::default())?;
     let mut command = Command::new(&etcdutl);
-    command.args(["snapshot", "restore"]).arg(snapshot).args(instance.restore_flags());
+    command.args(["snapshot", "restore"]).arg(snapshot).args(restored.members.restore_flags(0));
     let (begun, before) = (Instant::now(), children_cpu_seconds()?);
     let output = command.output().with_context(|| format!("cannot start {}", etcdutl.display()))?;
     let (wall, used) = (begun.elapsed(), children_cpu_seconds()? - before);
     ensure!(output.status.success(), "etcdutl failed: {}", String::from_utf8_lossy(&output.stderr));
 
-    let (mut restored, begun) = (Cluster::new(vec![instance]), Instant::now());
-    restored.start(&run.server)?;
-    let first_start = begun.elapsed();
+    let first_start = restored.members.start()?.first_answer;
     check_count("restored keys", restored.connect().await?.count(prefix).await?, run.size)?;
     run.log(&format!("the restored member started in {first_start:.1?}"));
     run.record("restore", used);
