@@ -31,7 +31,7 @@ provide_helm() { provide "kubernetes-helm=${HELM_VERSION:-4.2.0}" helm; }
 # and brings musl, nfpm writes the packages, and certifi has the CA bundle for the image.
 release_tools() {
   local python_tools=(cargo-zigbuild==0.25.1 ziglang==0.17.1 certifi==2026.10.19.post1)
-  local nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
+  local nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.2
   cached "release-tools-$(digest <<<"$(python3 --version) ${python_tools[*]} $nfpm")" \
     install_release_tools "$nfpm" "${python_tools[@]}"
 }
@@ -50,7 +50,7 @@ patroni_environment() {
 provide_checkers() {
   local key entry python_tools=(
     "cyclonedx-python-lib[json-validation]==11.14.0" dnspython==2.9.2 kubernetes-validate==1.37.0
-    mypy==2.5.0 ruff==0.17.8 types-PyYAML==6.0.12.20261230
+    mypy==2.5.0 ruff==0.17.9 types-PyYAML==6.0.12.20261230
   )
   key=$({ python3 --version && echo "${python_tools[*]}"; } | digest)
   entry=$(cached "python-checkers-$key" python_environment "${python_tools[@]}")
