@@ -17,9 +17,6 @@ pub struct Command {
     pub long: &'static str,
     /// Under which heading the command is listed.
     pub section: &'static str,
-    /// A prefix names the command with the lowest rank among those that it fits. A new command has
-    /// a higher rank than the released ones whose abbreviations it would make ambiguous.
-    pub rank: u8,
     /// Of a program with many commands and flags: the headings, by section. The flags are listed apart then.
     pub headings: &'static [(&'static str, &'static str)],
     pub flags: &'static [Flag],
@@ -58,7 +55,6 @@ impl Command {
             short: "",
             long: "",
             section,
-            rank: 0,
             headings: &[],
             flags: &[],
             inherited_flags: &[],

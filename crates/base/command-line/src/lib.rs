@@ -3,7 +3,7 @@
 //! The syntax is that of Go's pflag and cobra, which users of etcdctl and etcdutl are used to:
 //! - flags may stand anywhere before `--`, as `--flag value`, `--flag=value`, `-w value` or `-wvalue`;
 //! - boolean flags take a value only with `=`;
-//! - a command may be named by any prefix that no other command of the same or a lower rank shares.
+//! - a command may be named by any prefix that no other shares; etcd's commands come first.
 //!
 //! Errors in a command line have cobra's words and layout, and exit code 1.
 //!

@@ -59,10 +59,10 @@ pub(crate) fn first_plain(args: &[Vec<u8>], path: &[&'static Command]) -> Option
     None
 }
 
-/// The subcommand that `word` names: in full, or by a prefix. etcd's commands come first and then
-/// those of the lowest rank, so that a new command never changes what a prefix means.
+/// The subcommand that `word` names: in full, or by a prefix. etcd's commands come first, so that a
+/// prefix means what it means to etcd's tool.
 fn find(command: &'static Command, word: &str) -> Option<&'static Command> {
-    let precedence = |it: &Command| (it.name != word, it.section == EXTRA, it.rank);
+    let precedence = |it: &Command| (it.name != word, it.section == EXTRA);
     let matching = command.subcommands.iter().filter(|it| it.name.starts_with(word));
     let first = matching.clone().min_by_key(|it| precedence(it))?;
     (matching.filter(|it| precedence(it) == precedence(first)).count() == 1).then_some(first)
@@ -90,10 +90,8 @@ mod tests {
         subcommands: &[
             group("locks", EXTRA),
             Command { subcommands: &[KEYS], ..group("lock", "") },
-            Command { rank: 1, ..group("context", EXTRA) },
+            group("context", EXTRA),
             Command { subcommands: &[KEYS], ..group("console", EXTRA) },
-            group("restore", EXTRA),
-            group("recover", EXTRA),
         ],
         ..group("tool", "")
     };
@@ -104,13 +102,13 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_names_the_oldest_command_that_it_fits() {
+    fn a_prefix_names_a_command_of_etcd_or_the_only_one_that_it_fits() {
         for (word, expected) in
-            [("loc", "lock"), ("locks", "locks"), ("con", "console"), ("cont", "context")]
+            [("loc", "lock"), ("locks", "locks"), ("cons", "console"), ("cont", "context")]
         {
             assert_eq!(name(word), Ok(expected));
         }
-        assert!(name("re").is_err());
+        assert!(name("con").is_err());
     }
 
     #[test]

@@ -16,8 +16,6 @@ pub(super) const COMMAND: Command = Command {
            Each context is a file NAME.json in ~/.config/etcdctl/contexts, or under XDG_CONFIG_HOME. The output formats are \
            simple and json.",
     subcommands: &[ADD, LIST, SHOW, REMOVE],
-    // `con` means `console`.
-    rank: 1,
     ..Command::new("context", EXTRA, Action::Group)
 };
 
