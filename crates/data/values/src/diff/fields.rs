@@ -1,6 +1,7 @@
 //! Differences between two JSON documents, field by field. Scalars are compared as they are written.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use serde_json::value::RawValue;
 
@@ -24,8 +25,8 @@ pub(super) enum Sort {
 
 /// Both documents are valid and not nested too deeply. `None` if the lines would be too long, or take too long.
 pub(super) fn between(old: &str, new: &str, sort: Sort) -> Option<Vec<String>> {
-    let mut walk =
-        Walk { sort, lines: Vec::new(), bytes: 0, parsed_bytes: 0, cells: lines::CELLS_MAX };
+    let deadline = Instant::now() + lines::TIME_MAX;
+    let mut walk = Walk { sort, lines: Vec::new(), bytes: 0, parsed_bytes: 0, deadline };
     walk.compare("", serde_json::from_str(old).ok(), serde_json::from_str(new).ok())?;
     Some(walk.lines)
 }
@@ -60,7 +61,7 @@ struct Walk {
     /// Of the lines and of the paths that were visited.
     bytes: usize,
     parsed_bytes: usize,
-    cells: usize,
+    deadline: Instant,
 }
 
 impl Walk {
@@ -143,7 +144,7 @@ impl Walk {
         };
         let changed = match (text(old), text(new)) {
             (Some(old), Some(new)) if self.sort != Sort::Json => {
-                lines::between(&old, &new, "   ", &mut self.cells)
+                lines::between(&old, &new, "   ", self.deadline)
             }
             _ => Vec::new(),
         };

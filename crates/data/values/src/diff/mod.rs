@@ -12,6 +12,7 @@ mod fields;
 mod lines;
 
 use std::borrow::Cow;
+use std::time::Instant;
 
 use self::fields::Sort;
 use crate::limits::fits_as_trees;
@@ -78,8 +79,8 @@ fn of_lines(
         };
         lines::are_few(&text).then_some(text)
     };
-    let (before, mut cells) = (old.map_or(Some(String::new()), text)?, lines::CELLS_MAX);
-    let mut changes = lines::between(&before, &text(new)?, " ", &mut cells);
+    let (before, after) = (old.map_or(Some(String::new()), text)?, text(new)?);
+    let mut changes = lines::between(&before, &after, " ", Instant::now() + lines::TIME_MAX);
     if changes.is_empty() && old.is_some() {
         changes.push("= same lines, ended differently".to_owned());
     }
@@ -146,16 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn large_texts_are_replaced() {
-        let text = |letter: &str| {
-            let lines: Vec<String> = (0..2_100).map(|n| format!("{letter}{n}")).collect();
-            lines.join("\n")
-        };
+    fn long_texts_are_compared_by_line() {
+        let text =
+            |letter| (0..5_000).map(|n| format!("{letter}{n}\n")).collect::<Vec<_>>().concat();
+        let (old, new) = (format!("first\n{}", text("a")), format!("{}last\n", text("a")));
+        assert_eq!(described(&old, &new), ["- first", "+ last"]);
         let lines = described(&text("a"), &text("b"));
-        assert_eq!(
-            (lines.len(), lines[0].as_str(), lines[2_100].as_str()),
-            (4_200, "- a0", "+ b0")
-        );
+        assert_eq!((lines.len(), &*lines[0], &*lines[5_000]), (10_000, "- a0", "+ b0"));
     }
 
     #[test]
