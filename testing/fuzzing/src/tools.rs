@@ -89,7 +89,7 @@ pub(crate) fn console_examples() -> Vec<Vec<u8>> {
     vec![calls.concat().into(), others.concat().into()]
 }
 
-/// Command lines, transactions, interactive watches, and keys of the line editor.
+/// Command lines, transactions and interactive watches.
 pub(crate) fn input(input: &[u8]) -> bool {
     etcdctl::input(input)
 }

@@ -17,7 +17,6 @@ use crate::security::Security;
 
 /// Whether the input is a transaction, the arguments of a watch, or a command line.
 pub fn input(input: &[u8]) -> bool {
-    crate::input::fuzz_editor(input);
     // `del KEY END` gives the user two seconds to cancel.
     let may_sleep = |line: &[u8]| {
         crate::arguments::split(line)

@@ -78,7 +78,7 @@ pub fn main() -> ExitCode {
     retcd_net::descriptors::raise_limit();
     let args: Vec<Vec<u8>> = args.into_iter().skip(1).map(OsStringExt::into_vec).collect();
     let result = retcd_command_line::run(&commands::ROOT, &args);
-    terminal::restore();
+    terminal::release();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => diagnosis::explain(failure).report(),

@@ -3,6 +3,7 @@
 //! While [`Raw`] lives, echo, line editing and signals of the terminal are off, so Ctrl-C is a letter. The settings
 //! from before are kept in a static, because the program may end while another thread reads.
 
+use std::fs::File;
 use std::io::IsTerminal;
 use std::sync::{Mutex, PoisonError};
 
@@ -22,7 +23,7 @@ pub(crate) fn is_interactive() -> bool {
 
 /// After stdin has been read to its end: lets prompts read from the terminal, if there is one.
 pub(crate) fn replace_stdin() {
-    if let Ok(terminal) = std::fs::File::open("/dev/tty") {
+    if let Ok(terminal) = File::open("/dev/tty") {
         // After a failure stdin is still at its end, as without a terminal.
         let _ = rustix::stdio::dup2_stdin(terminal);
     }
@@ -41,7 +42,7 @@ impl Raw {
             return None;
         }
         let before = tcgetattr(&stdin).ok()?;
-        let on_signal = clean_up_on_signal(restore).ok();
+        let on_signal = clean_up_on_signal(release).ok();
         let mut modes = before.clone();
         modes.local_modes -= LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG;
         tcsetattr(&stdin, OptionalActions::Drain, &modes).ok()?;
@@ -52,14 +53,20 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        restore();
+        if let Some(before) = BEFORE.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            // Fails only for a closed terminal.
+            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &before);
+        }
     }
 }
 
-/// Restores the settings of the terminal. Also called at the end of the program, when another thread may still read.
-pub(crate) fn restore() {
-    if let Some(before) = BEFORE.lock().unwrap_or_else(PoisonError::into_inner).take() {
-        // Fails only for a closed terminal.
-        let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &before);
+/// Restores the settings at the end of the program. The line editor may still run on another
+/// thread, and changes them for each line, so it first loses the terminal.
+pub(crate) fn release() {
+    if let Some(before) = BEFORE.lock().unwrap_or_else(PoisonError::into_inner).take()
+        && let Ok(terminal) = rustix::io::dup(std::io::stdin())
+    {
+        let _ = File::open("/dev/null").map(rustix::stdio::dup2_stdin);
+        let _ = tcsetattr(terminal, OptionalActions::Now, &before);
     }
 }

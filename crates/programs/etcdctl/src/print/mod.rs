@@ -265,7 +265,7 @@ impl Printer {
 
 /// Writes to stdout at once, so that readers of a pipe see each reply when it comes.
 pub(crate) fn write_out(bytes: &[u8]) -> Result<(), Failure> {
-    input::print_above(bytes).map_err(|error| retcd_command_line::write_failure(&error))
+    input::print_above(bytes)
 }
 
 /// Writes lines to stdout, in color if it takes colors.

@@ -55,6 +55,38 @@ fn a_transaction_is_typed_with_corrections_and_history() {
 }
 
 #[test]
+fn a_pasted_transaction_keeps_its_lines_tabs_and_editing_keys() {
+    let (_member, tool) = start();
+    let lines = [
+        ("put 1 'a\tb'", "a\tb"),
+        ("t 2 b\x1b[Hu\x1b[Fc\x01p\x05d", "bcd"),
+        ("put 3 grü\x7fu世\x02\x04", "gru"),
+        ("put 4 wrong  \x17right", "right"),
+        ("put 5 wrong\x1bb\x0bright", "right"),
+        ("wrong v\x1b[1;5D\x15put 6 ", "v"),
+        ("put 7 new\x1b[A\x1b[B", "new"),
+    ];
+    let mut terminal = at_terminal(&tool, &["txn", "-i"]);
+    enter(&mut terminal, &format!("\r{}\r\r", lines.map(|(keys, _)| keys).join(ENTER)));
+    terminal.finish();
+    let values = tool.expect(&["get", "", "--prefix", "--print-value-only"]);
+    assert_eq!(values.lines().collect::<Vec<_>>(), lines.map(|(_, value)| value));
+}
+
+#[test]
+fn events_are_printed_while_many_lines_are_pasted() {
+    let (_member, tool) = start();
+    for number in 0..5 {
+        tool.expect(&["put", "k", &format!("v{number}")]);
+    }
+    let mut terminal = at_terminal(&tool, &["watch", "-i"]);
+    enter(&mut terminal, &["watch k --rev 1 --decode"; 100].join(ENTER));
+    for number in (0..5).cycle().take(500) {
+        terminal.expect(&format!("\nv{number}\r"));
+    }
+}
+
+#[test]
 fn ctrl_c_and_ctrl_d_end_a_transaction() {
     let (_member, tool) = start();
     let mut terminal = at_terminal(&tool, &["txn", "-i"]);
