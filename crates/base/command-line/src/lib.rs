@@ -76,24 +76,22 @@ pub fn text_for_stdout(text: &str) -> Cow<'_, str> {
 
 /// Writes to stderr in one piece, with bidirectional controls escaped on a terminal.
 pub fn write_err(bytes: &[u8]) {
-    let mut stderr = std::io::stderr().lock();
-    progress::erase(&mut stderr);
+    let mut stderr = std::io::stderr();
     let is_escaped = !bytes.is_ascii() && stderr.is_terminal();
     let bytes = if is_escaped { bidi::escape_bytes(bytes) } else { bytes.into() };
     // An error on stderr cannot be reported.
-    let _ = stderr.write_all(&bytes);
+    let _ = progress::suspend(|| stderr.write_all(&bytes));
 }
 
-/// Writes to stdout.
+/// Writes to stdout, above the progress bar.
 ///
 /// # Errors
 /// See [`write_failure`].
 pub fn write_out(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
-    stdout
-        .write_all(&for_stdout(bytes))
-        .and_then(|()| stdout.flush())
-        .map_err(|error| write_failure(&error))
+    let mut write = || stdout.write_all(&for_stdout(bytes)).and_then(|()| stdout.flush());
+    let written = if is_terminal() { progress::suspend(write) } else { write() };
+    written.map_err(|error| write_failure(&error))
 }
 
 /// The failure of a write to stdout. A closed pipe is not reported: its reader may have read enough, as `head` does.

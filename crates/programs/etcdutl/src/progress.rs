@@ -3,32 +3,26 @@
 use std::path::Path;
 
 use retcd_backup::Store;
-use retcd_command_line::progress::{Progress, Ticker, Unit};
+use retcd_command_line::progress::{Progress, Unit};
 
 /// Counts the bytes that are added to `dir`.
-pub(crate) fn of_directory(progress: Progress, dir: &Path) -> Ticker {
+pub(crate) fn of_directory(progress: Progress, dir: &Path) -> Progress {
     let growth = growth(dir);
-    Ticker::polling(progress, move |progress| progress.set(growth()))
+    progress.polling(move |count| count.done = growth())
 }
 
 /// Counts the bytes that are added to `dir`. The remaining time follows the reads from `store`.
-pub(crate) fn of_backup_restore(store: &Store, dir: &Path) -> Ticker {
+pub(crate) fn of_backup_restore(store: &Store, dir: &Path) -> Progress {
     let (store, growth) = (store.clone(), growth(dir));
-    Ticker::polling(Progress::new("read the backup", Unit::Bytes, 0), move |progress| {
-        let (done, total) = store.read_progress();
-        progress.set_share(done, total);
-        progress.set(growth());
-    })
+    Progress::new("read the backup", Unit::Bytes, 0)
+        .polling(move |count| (count.done, count.share) = (growth(), Some(store.read_progress())))
 }
 
 /// Counts the bytes that are read from `store`, on a terminal only.
-pub(crate) fn of_backup_reads(title: &str, store: &Store) -> Ticker {
+pub(crate) fn of_backup_reads(title: &str, store: &Store) -> Progress {
     let store = store.clone();
-    Ticker::polling(Progress::on_terminal(title, Unit::Bytes, 0), move |progress| {
-        let (done, total) = store.read_progress();
-        progress.set_total(total);
-        progress.set(done);
-    })
+    Progress::on_terminal(title, Unit::Bytes, 0)
+        .polling(move |count| (count.done, count.total) = store.read_progress())
 }
 
 fn growth(dir: &Path) -> impl Fn() -> u64 + Send + use<> {

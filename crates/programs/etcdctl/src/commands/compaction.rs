@@ -5,7 +5,7 @@ use retcd_api::etcdserverpb::CompactionRequest;
 use crate::failure;
 use crate::print::write_out;
 use crate::session::Session;
-use retcd_command_line::progress::Ticker;
+use retcd_command_line::progress::Progress;
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::number::parse_int;
@@ -25,7 +25,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         .map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
     let session = Session::open(invocation)?;
     let request = CompactionRequest { revision, physical: invocation.flags.bool("physical") };
-    let ticker = Ticker::elapsed("compaction");
+    let progress = Progress::elapsed("compaction");
     let client = session.client();
     let result = if request.physical {
         session.block_on(session.while_responsive(&client, async |it| it.compact(request).await))
@@ -33,6 +33,6 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         session.block_on(client.compact(request))
     };
     result.map_err(|error| failure::request(&error))?;
-    drop(ticker);
+    drop(progress);
     write_out(format!("compacted revision {revision}\n").as_bytes())
 }

@@ -9,7 +9,7 @@ use crate::failure::last_attempt;
 use crate::log;
 use crate::print::write_out;
 use crate::session::Session;
-use retcd_command_line::progress::{Progress, Ticker, Unit};
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::duration;
@@ -31,7 +31,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let is_cluster = session.flags.bool(CLUSTER.name);
     let mut has_failed = false;
     let endpoints = endpoints(&session, is_cluster)?;
-    let ticker = Ticker::new(Progress::new("defrag", Unit::Of("members"), endpoints.len() as u64));
+    let mut progress = Progress::new("defrag", Unit::Of("members"), endpoints.len() as u64);
     for endpoint in endpoints {
         let client =
             session.client_of(&endpoint).map_err(|error| Failure::bad_args(error.to_string()))?;
@@ -39,8 +39,6 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let call = async |client: retcd_client::Client| client.defragment().await;
         let result = session.block_on(session.while_responsive(&client, call));
         let took = duration::format(start.elapsed());
-        let mut progress = ticker.progress();
-        progress.hide();
         match result {
             Ok(_) => write_out(
                 format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n").as_bytes(),
@@ -48,7 +46,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             Err(error) => {
                 last_attempt(&error).into_iter().for_each(log::retry);
                 let error = cause::after_message(&error);
-                eprintln!("Failed to defragment etcd member[{endpoint}]. took {took}. ({error})");
+                let line = format!(
+                    "Failed to defragment etcd member[{endpoint}]. took {took}. ({error})\n"
+                );
+                retcd_command_line::write_err(line.as_bytes());
                 has_failed = true;
             }
         }

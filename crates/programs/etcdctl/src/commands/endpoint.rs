@@ -23,7 +23,7 @@ use crate::print::{
 };
 use crate::session::Session;
 use crate::survey::{self, Surveyor};
-use retcd_command_line::progress::Ticker;
+use retcd_command_line::progress::Progress;
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 
@@ -264,7 +264,7 @@ fn hash_kv(invocation: &Invocation) -> Result<(), Failure> {
     let revision = invocation.flags.int("rev");
     let session = Session::open(invocation)?;
     let hash = async |client: Client| {
-        let _ticker = Ticker::elapsed("hashkv");
+        let _progress = Progress::elapsed("hashkv");
         session.while_responsive(&client, async |client| client.hash_kv(revision).await).await
     };
     let (all, failure) = call_each(&session, "hash", hash)?;

@@ -175,7 +175,7 @@ impl Mirror {
         while let Some(page) = pages.next().await.map_err(refused)? {
             // Each page counts the keys from its first one to the end.
             keys = keys.or_else(|| u64::try_from(page.count).ok());
-            self.total.progress.set_share(self.total.count, keys.unwrap_or(0));
+            self.total.progress.update(|count| count.share = Some((count.done, keys.unwrap_or(0))));
             for kv in page.kvs {
                 if writes.len() == WRITES_MAX {
                     self.finish_one(&mut writes).await?;
@@ -187,7 +187,7 @@ impl Mirror {
         while !writes.is_empty() {
             self.finish_one(&mut writes).await?;
         }
-        self.total.progress.set_share(0, 0);
+        self.total.progress.update(|count| count.share = None);
         Ok(pages.revision())
     }
 
@@ -270,7 +270,6 @@ impl Total {
 
     fn report(&mut self) -> Result<(), Failure> {
         self.next_report = Instant::now() + REPORT_INTERVAL;
-        self.progress.hide();
         write_out(format!("{}\n", self.count).as_bytes())
     }
 }

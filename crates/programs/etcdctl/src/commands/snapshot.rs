@@ -16,7 +16,7 @@ use crate::failure::{caused_by, last_attempt};
 use crate::log;
 use crate::print::{size, write_out};
 use crate::session::Session;
-use retcd_command_line::progress::{Progress, Ticker, Unit};
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::termination::{Cleanup, clean_up_on_signal};
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
@@ -160,14 +160,14 @@ impl Output {
     /// Writes all of the snapshot.
     async fn receive(&self, client: &Client, endpoint: &str) -> Result<Received, Failure> {
         let broken = |error: String| interrupted(format!("could not write snapshot: {error}"));
-        let ticker = Ticker::elapsed("snapshot");
+        let progress = Progress::elapsed("snapshot");
         let mut snapshot = client.snapshot().await.map_err(|error| refused(&error))?;
-        drop(ticker);
+        drop(progress);
         log::info("fetching snapshot", &[("endpoint", endpoint)]);
         let mut received = Received { bytes: 0, version: String::new() };
         let mut is_first = true;
         // A member may read its whole database before it sends the first piece.
-        let ticker = Ticker::new(Progress::new("snapshot", Unit::Bytes, 0));
+        let mut progress = Progress::new("snapshot", Unit::Bytes, 0);
         loop {
             let piece = match snapshot.next().await {
                 Ok(Some(piece)) => piece,
@@ -182,9 +182,8 @@ impl Output {
             }
             (&self.file).write_all(&piece.blob).map_err(|error| broken(error.to_string()))?;
             received.bytes += piece.blob.len() as u64;
-            let mut progress = ticker.progress();
-            progress.set_total(received.bytes + piece.remaining_bytes);
-            progress.set(received.bytes);
+            let total = received.bytes + piece.remaining_bytes;
+            progress.update(|count| (count.done, count.total) = (received.bytes, total));
             if received.version.is_empty() {
                 received.version = piece.version;
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use retcd_api::etcdserverpb::RangeRequest;
 use retcd_client::{Client, Consistency, Error, RpcError};
-use retcd_command_line::progress::{Progress, Ticker, Unit};
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_health::facts::{Facts, Kind, MemberFacts, Missing, Scope};
 use retcd_health::hash_comparison::{Content, Digest, Incomparable};
 
@@ -66,8 +66,7 @@ pub(crate) async fn add_hashes(connector: &Connector, facts: &mut Facts, limit: 
             ask_each(&mut all, async |it| it.client.members(Consistency::Linearizable).await).await;
         }
         let mut results = Vec::new();
-        let ticker =
-            Ticker::new(Progress::on_terminal("hash", Unit::Of("members"), all.len() as u64));
+        let mut progress = Progress::on_terminal("hash", Unit::Of("members"), all.len() as u64);
         for participant in &all {
             let database_bytes = participant.member.status().map_or(0, |status| status.db_size);
             let limit = limit.unwrap_or_else(|| hash_timeout(database_bytes));
@@ -79,7 +78,7 @@ pub(crate) async fn add_hashes(connector: &Connector, facts: &mut Facts, limit: 
                 return give_up(all, &reason);
             }
             results.push(result);
-            ticker.progress().add(1);
+            progress.add(1);
         }
         let digests = keep_answering(&mut all, results);
         let digests = match digests.into_iter().collect::<Option<Vec<_>>>() {

@@ -1,5 +1,6 @@
 //! The keys to transfer: those of a cluster at one revision, or those of a file.
 
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::io::Read;
 
@@ -37,7 +38,8 @@ impl Source {
     /// `name` is the file's, for errors.
     pub(crate) fn read(input: impl Read, name: &str) -> Result<Self, Failure> {
         let (mut source, mut failure) = (Source::default(), None);
-        let mut progress = Progress::on_terminal("read", Unit::Of("keys"), 0);
+        // Until its first key, the program that writes the input may be prompting on the terminal.
+        let mut progress = LazyCell::new(|| Progress::on_terminal("read", Unit::Of("keys"), 0));
         let origin = retcd_key_file::read(input, &mut |record, line| {
             progress.add(1);
             failure = source.push(record, line).err();
@@ -103,9 +105,9 @@ impl<'a> Scan<'a> {
         let page = self.calls.retry(async |client| self.pages.next_with(client).await).await?;
         let Some(page) = page else { return Ok(None) };
         self.calls.check_cluster(page.header)?;
-        self.progress.set_total(self.count + page.count.unsigned_abs());
+        let total = self.count + page.count.unsigned_abs();
         self.count += page.kvs.len() as u64;
-        self.progress.set(self.count);
+        self.progress.update(|count| (count.done, count.total) = (self.count, total));
         let ttls =
             if self.needs_ttls { ttls(self.calls, &page.kvs).await? } else { HashMap::new() };
         let record = |KeyValue { key, value, lease, .. }| Record {

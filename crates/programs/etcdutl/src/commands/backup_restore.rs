@@ -59,7 +59,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let database = member.staging().backend_path();
     let (restored, revisions, same_state) = wait_for(async {
         let store = Store::open(flags.text("from"), false)?;
-        let _ticker = progress::of_backup_restore(&store, &member.staging().snap_dir());
+        let _progress = progress::of_backup_restore(&store, &member.staging().snap_dir());
         let is_current = await_present(invocation, &store, keys.as_ref(), only, &moment).await?;
         let mut location = Location::read(&store, keys.as_ref()).await?;
         let revisions = UsedRevisions::at(&location);

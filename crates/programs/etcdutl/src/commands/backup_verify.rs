@@ -161,9 +161,9 @@ impl Report {
                 .push(format!("cluster {history} cannot be read (--cluster selects another)"));
             return Ok(());
         }
-        let ticker = progress::of_backup_reads("verify", store);
+        let progress = progress::of_backup_reads("verify", store);
         surveyed.verify().await?;
-        drop(ticker);
+        drop(progress);
         let (shortfall, end) = (backup::shortfall(surveyed), backup::describe_end(surveyed));
         let Surveyed { plan, extent, .. } = surveyed;
         for fault in plan.faults() {
@@ -186,7 +186,7 @@ impl Report {
         self.lines.push(format!("cluster {history}: {state}, {gaps} gaps, {bytes}\n"));
         self.damaged_objects += plan.faults().len();
         if let Some(work) = work.filter(|_| shortfall.is_none()) {
-            let _ticker = progress::of_backup_reads("restore", store);
+            let _progress = progress::of_backup_reads("restore", store);
             match prove(plan, work).await {
                 Ok(proof) => self.lines.push(format!(
                     "cluster {history}: restored; matches the cluster's hash at revision {}\n",

@@ -5,7 +5,7 @@ mod text;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use retcd_command_line::progress::Ticker;
+use retcd_command_line::progress::Progress;
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, write_out};
 use retcd_config::Sources;
 use retcd_preflight::{self as preflight, Deployment, Report, Target, Topic};
@@ -79,9 +79,9 @@ fn examine(invocation: &Invocation) -> Result<Report, Failure> {
         None => None,
     };
     // Not earlier: with `--pid`, only later threads get the IDs of that process.
-    let ticker = Ticker::elapsed("check");
+    let progress = Progress::elapsed("check");
     let mut report = preflight::check(&sources, target).map_err(|error| Failure::error(&error))?;
-    drop(ticker);
+    drop(progress);
     if let Some(user) = other_user {
         let text = format!("the pod runs as user {user}, whose file access only --pid can test");
         report.warn(Topic::Disk, text);

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use retcd_command_line::Failure;
-use retcd_command_line::progress::Ticker;
+use retcd_command_line::progress::Progress;
 use retcd_conversion::{NewCluster, Recovered, furthest, read_all, recover};
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_storage::data_dir::Layout;
@@ -65,7 +65,7 @@ pub(super) fn replay(
     if from.backend_path().canonicalize().ok() != path.canonicalize().ok() {
         return Err(refuse(&"its parent directory is not named `member`"));
     }
-    let _ticker = Ticker::elapsed("replay the WAL");
+    let _progress = Progress::elapsed("replay the WAL");
     let remains = read_all(&[from], keys).map_err(|error| refuse(&error))?;
     remains[0].database.as_ref().map_err(|error| refuse(error))?;
     let way = furthest(&remains).expect("the database is intact");

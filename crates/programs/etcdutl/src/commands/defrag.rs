@@ -31,7 +31,7 @@ fn defragment(dir: &Path, invocation: &Invocation) -> Result<(), Failure> {
     let _lock = lock_dir(&layout, invocation)?;
     let size = path.metadata().map_or(0, |file| file.len());
     let written = Progress::new("defragmentation", Unit::Bytes, size).with_upper_bound();
-    let ticker = progress::of_directory(written, &layout.snap_dir());
+    let progress = progress::of_directory(written, &layout.snap_dir());
     let (before, after) = if is_bbolt(&path).map_err(|error| Failure::error(&error))? {
         let _lock = lock_to_write(&path, invocation)?;
         let done = rewrite(&path, None).map_err(|error| Failure::error(&error))?;
@@ -42,7 +42,7 @@ fn defragment(dir: &Path, invocation: &Invocation) -> Result<(), Failure> {
         let done = done.map_err(|error| Failure::error(&error))?;
         (done.before_bytes, done.after_bytes)
     };
-    drop(ticker);
+    drop(progress);
     let (before, after) = (before.to_string(), after.to_string());
     log::info(
         "finished defragmenting directory",

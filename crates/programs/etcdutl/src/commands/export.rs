@@ -57,10 +57,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let size = from.layout().backend_path().metadata().map_or(0, |file| file.len());
     let written = Progress::new("export", Unit::Bytes, size);
     let result = if let Some(new) = &new {
-        let _ticker = progress::of_directory(written, &new.staging().snap_dir());
+        let _progress = progress::of_directory(written, &new.staging().snap_dir());
         export(&from, new.staging(), target, &keys)
     } else {
-        let _ticker = progress::of_directory(written, &to.snap_dir().join("export"));
+        let _progress = progress::of_directory(written, &to.snap_dir().join("export"));
         export_in_place(&from, target, &keys)
     };
     let exported = match result {

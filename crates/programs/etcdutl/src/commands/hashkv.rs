@@ -1,7 +1,7 @@
 //! `hashkv`: prints the hash over all keys and revisions of a database file, as members compute it to compare their
 //! data.
 
-use retcd_command_line::progress::Ticker;
+use retcd_command_line::progress::Progress;
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
 use retcd_state_machine::{Config, ReadError, Rejection, StateMachine};
 
@@ -23,12 +23,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let path = path_of(file);
     require_exists(&path)?;
     let stored = LockedDatabase::open(&path, invocation, &keys::read(invocation)?)?;
-    let ticker = Ticker::elapsed("hashkv");
+    let progress = Progress::elapsed("hashkv");
     let machine = StateMachine::open(stored.backend.clone(), Config::default());
     let machine = machine.map_err(|error| Failure::error(&error))?;
     let hash =
         machine.reader().hash_kv(invocation.flags.int("rev")).map_err(with_message_of_etcd)?;
-    drop(ticker);
+    drop(progress);
     format.print(&[
         Column {
             title: "HASH",

@@ -10,7 +10,7 @@ use retcd_backup::plan::Location;
 use retcd_backup::restore::{Deleted, Moment, Work};
 use retcd_backup::{Store, format_time};
 use retcd_command_line::moment::{TO_REVISION, TO_TIME};
-use retcd_command_line::progress::{Progress, Ticker, Unit};
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, write_out};
 use retcd_key_file::{Encoder, Header, Record};
 use retcd_state_machine::backend::Backend;
@@ -122,7 +122,7 @@ fn export_backup(invocation: &Invocation, prefix: &[u8], moment: &Moment) -> Res
     let work = Work { database: &scratch.database(), keys: &disk_keys };
     let restored = wait_for(async {
         let store = Store::open(invocation.flags.text("from"), false)?;
-        let _ticker = progress::of_backup_reads("read the backup", &store);
+        let _progress = progress::of_backup_reads("read the backup", &store);
         let is_current =
             backup_restore::await_present(invocation, &store, keys.as_ref(), only, moment).await?;
         let mut location = Location::read(&store, keys.as_ref()).await?;
@@ -136,7 +136,7 @@ fn export_backup(invocation: &Invocation, prefix: &[u8], moment: &Moment) -> Res
 }
 
 fn open(backend: Arc<dyn Backend>) -> Result<Reader, Failure> {
-    let _ticker = Ticker::elapsed("build the key index");
+    let _progress = Progress::elapsed("build the key index");
     let machine = StateMachine::open(backend, Config::default());
     Ok(machine.map_err(|error| Failure::error(&error))?.reader())
 }

@@ -66,7 +66,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let change = (meta::STORAGE_VERSION, value.as_deref());
         let size = path.metadata().map_or(0, |file| file.len());
         let written = Progress::on_terminal("migrate", Unit::Bytes, size).with_upper_bound();
-        let _ticker = progress::of_directory(written, &layout.snap_dir());
+        let _progress = progress::of_directory(written, &layout.snap_dir());
         return rewrite(&path, Some(change)).map(drop).map_err(|error| Failure::error(&error));
     }
     let change = Change { bucket: Bucket::Meta, key: meta::STORAGE_VERSION.to_vec(), value };

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use retcd_command_line::progress::{Progress, Ticker, Unit};
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation, write_out};
 use retcd_conversion::{NewCluster, Recovered, Remains, Way, furthest, read_all, recover};
 use retcd_state_machine::cluster::Member;
@@ -48,9 +48,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         keys::check(from, &keys)?;
     }
     let names: Vec<_> = layouts.iter().map(|from| from.data_dir().display().to_string()).collect();
-    let ticker = Ticker::elapsed("check the directories");
+    let progress = Progress::elapsed("check the directories");
     let remains = read_all(&layouts, &keys).map_err(|error| Failure::error(&error))?;
-    drop(ticker);
+    drop(progress);
     let mut report = String::new();
     for (name, remains) in names.iter().zip(&remains) {
         report += &describe(name, remains);
@@ -70,10 +70,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         ));
     };
     let written = Progress::new("recover", Unit::Bytes, 0);
-    let ticker = progress::of_directory(written, &member.staging().snap_dir());
+    let progress = progress::of_directory(written, &member.staging().snap_dir());
     let recovered = recover(&way, &remains, &member.staging().backend_path(), &keys);
     let recovered = recovered.map_err(|error| Failure::error(&error))?;
-    drop(ticker);
+    drop(progress);
     check_agreement(&recovered, &names)?;
     let lost = describe_loss(&way, &remains, &recovered);
     if let Some(lost) = lost.as_ref().filter(|_| !invocation.flags.bool(ACCEPT_LOSS.name)) {

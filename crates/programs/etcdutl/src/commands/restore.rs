@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use retcd_bbolt::trailer;
-use retcd_command_line::progress::{Progress, Ticker, Unit};
+use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
 use retcd_conversion::{NewCluster, restore, restore_in_place};
 use retcd_net::{InitialCluster, UrlList};
@@ -109,7 +109,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
         // Compression may make the database smaller than the snapshot.
         let written = Progress::new("restore", Unit::Bytes, size.in_use_bytes).with_upper_bound();
-        let _ticker = progress::of_directory(written, &member.staging().snap_dir());
+        let _progress = progress::of_directory(written, &member.staging().snap_dir());
         restore(&*snapshot.backend, member.staging(), &new_cluster, bump, &keys)
     };
     let history = history.map_err(|error| Failure::error(&error))?;
@@ -202,7 +202,7 @@ pub(super) fn complete(
     bumped: Option<i64>,
     keys: &Keys,
 ) -> Result<(String, String), Failure> {
-    let _ticker = Ticker::elapsed("hash the database");
+    let _progress = Progress::elapsed("hash the database");
     let history = restore_in_place(database, member.staging(), cluster, bumped, keys);
     let history = history.map_err(|error| Failure::error(&error))?;
     member.commit()?;

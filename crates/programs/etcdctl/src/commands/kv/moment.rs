@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use retcd_command_line::moment::{TO_REVISION, TO_TIME, time_ms};
-use retcd_command_line::progress::Ticker;
+use retcd_command_line::progress::Progress;
 use retcd_command_line::{Failure, Invocation};
 use retcd_go_format::time::format_rfc3339;
 
@@ -123,7 +123,7 @@ fn at_time(place: &Place<'_>, time_ms: i64, text: &str) -> Result<i64, Failure> 
             "--to-time needs the endpoint of a retcd member. {CHOOSE}"
         )));
     }
-    let _ticker = Ticker::elapsed("read the history");
+    let _progress = Progress::elapsed("read the history");
     let mut log = Log::new(&changes, place.prefix, Leases::All, (0, now));
     let client_ms =
         SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed() * 1000;
