@@ -67,15 +67,8 @@ pub struct Finding {
     pub detail: Option<String>,
     /// The numbers of the plan's steps that address it, counted from 1.
     pub steps: Vec<usize>,
-    pub(crate) fix: Fix,
     #[serde(skip)]
     pub(crate) remedy: Remedy,
-}
-
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Fix {
-    pub(crate) advice: String,
-    pub(crate) commands: Vec<String>,
 }
 
 impl Report {
@@ -156,7 +149,6 @@ impl Check {
             message,
             detail: None,
             steps: Vec::new(),
-            fix: Fix::default(),
             remedy,
         });
         self.findings.last_mut().expect("a finding was just added")

@@ -20,7 +20,7 @@ mod step;
 pub use self::step::{Action, Risk, Step};
 use crate::facts::{Facts, MemberFacts, Scope};
 use crate::notes::REPLACED_CLUSTER_ADVICE;
-use crate::report::{Check, Finding, Fix};
+use crate::report::{Check, Finding};
 use crate::verdict::{Level, Verdict};
 
 /// What a finding needs. The planner decides whether that is safe, and when.
@@ -116,9 +116,6 @@ pub(crate) fn make(facts: &Facts, verdict: &Verdict, checks: &mut [Check]) -> Ve
                       settings. Do not reconnect a member that has run with it alone: it would stop \
                       the others.";
     }
-    for finding in findings {
-        finding.fix = fix(&finding.steps.iter().map(|it| plan[it - 1].clone()).collect::<Vec<_>>());
-    }
     let has_no_hashes = facts.request.scope == Scope::Members && !needs_hashes;
     let flags: &[&str] = if has_no_hashes { &["--no-hashes"] } else { &[] };
     let text = "Examine the cluster again. The next plan may have further steps.";
@@ -159,21 +156,4 @@ fn choose_cluster(facts: &Facts) -> Step {
     );
     let endpoints = [&[facts.best_endpoint()], &others[..]].concat().join(",");
     Step::new(Action::Decide, text, [facts.etcdctl_at(&endpoints, &["endpoint", "status"])])
-}
-
-/// A finding's steps in the form of earlier releases. Scripts may run these commands in one shell,
-/// so those for a member's host are left out, unless they only read.
-fn fix(steps: &[Step]) -> Fix {
-    let texts: Vec<String> = steps.iter().map(Step::sentence).collect();
-    let mut advice = texts.join(" ");
-    if steps.is_empty() {
-        "Fix the other findings first.".clone_into(&mut advice);
-    }
-    let is_portable = |it: &&Step| {
-        it.action != Action::DeclareLost && (it.host.is_none() || it.action == Action::Repair)
-    };
-    // The commands after a change of a host's configuration depend on that step.
-    let is_barrier = |it: &Step| matches!(it.action, Action::Configure | Action::Upgrade);
-    let steps = steps.iter().take_while(|it| !is_barrier(it)).filter(is_portable);
-    Fix { advice, commands: steps.flat_map(|it| it.commands.clone()).collect() }
 }

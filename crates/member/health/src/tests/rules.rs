@@ -80,7 +80,9 @@ fn found(facts: &Facts) -> String {
 }
 
 fn commands(facts: &Facts) -> Vec<String> {
-    examine(facts).findings()[0].fix.commands.clone()
+    let report = examine(facts);
+    let steps = report.findings()[0].steps.iter().map(|number| &report.plan[number - 1]);
+    steps.flat_map(|step| step.commands.clone()).collect()
 }
 
 fn checks(facts: &Facts, result: &str) -> Vec<&'static str> {

@@ -34,9 +34,8 @@ fn bundle(facts: &Facts, report: &Report) -> Value {
     bundle["unix_time"] = json!(facts.request.now);
     for finding in bundle["findings"].as_array_mut().into_iter().flatten() {
         finding["detail"] = Value::Null;
-        // Commands name users and files.
-        finding["fix"]["commands"] = json!([]);
     }
+    // Commands name users and files.
     for pointer in ["/plan", "/notices", "/verdict/problems", "/verdict/warnings"] {
         bundle.pointer_mut(pointer).map(Value::take);
     }

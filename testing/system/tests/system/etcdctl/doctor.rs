@@ -76,15 +76,21 @@ impl Report {
         names.split(' ').all(|name| self.check(name)["result"] == "passed")
     }
 
-    /// Runs the commands of a finding in a shell.
+    /// Runs the commands of a finding's steps, except those for a member's host.
     fn fix(&self, id: &str) {
         self.run_commands(id, "");
     }
 
     /// Runs only the commands that contain `word`.
     fn run_commands(&self, id: &str, word: &str) {
-        let commands = self.finding(id)["fix"]["commands"].as_array().unwrap();
-        for command in commands.iter().filter(|it| it.as_str().unwrap().contains(word)) {
+        assert!(self.finding(id)["fix"].is_null());
+        let numbers = self.finding(id)["steps"].as_array().unwrap().iter();
+        let steps =
+            numbers.map(|it| &self.0["plan"][usize::try_from(it.as_u64().unwrap()).unwrap() - 1]);
+        let commands = steps
+            .filter(|it| it["host"].is_null())
+            .flat_map(|it| it["commands"].as_array().unwrap());
+        for command in commands.filter(|it| it.as_str().unwrap().contains(word)) {
             let (mut shell, dir) = (Command::new("/bin/sh"), tempfile::tempdir().unwrap());
             shell.current_dir(&dir).env_clear().env("PATH", binary("etcdctl").parent().unwrap());
             let output = shell.args(["-c", command.as_str().unwrap()]).output().unwrap();
