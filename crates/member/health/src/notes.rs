@@ -1,6 +1,4 @@
 //! The verdict in short sentences, for `top` and for commands that got no answer.
-//!
-//! `top` prints [`missing`] into pipes, so those sentences keep their form.
 
 use crate::facts::{Facts, MemberFacts, names};
 use crate::state::State;

@@ -32,7 +32,6 @@ use self::screen::{Input, Screen};
 use super::limit::hide_passwords;
 use crate::failure;
 use crate::interrupts::Interrupts;
-use crate::print::escape;
 use crate::session::Session;
 use retcd_command_line::Failure;
 use retcd_command_line::{Action, Command, EXTRA, Flag, Invocation};
@@ -41,7 +40,7 @@ pub(super) const COMMAND: Command = Command {
     operands: "[options]",
     short: "Shows members, rates and prefixes, live",
     long: "Shows members, rates and prefixes, live.\n\n\
-           On a terminal, the second line has the keys and the request rates and latencies of the last 30 seconds, as \
+           The second line has the keys and the request rates and latencies of the last 30 seconds, as \
            in the console.\n\n\
            The upper half has one line per member: role, release, size of the database and the part in use, applied \
            index and lag, puts, reads and transactions per second, slow requests per second, mean fsync time, watchers \
@@ -52,7 +51,7 @@ pub(super) const COMMAND: Command = Command {
            them, so top watches all changes and reads all keys, page by page; --no-keys disables this. The user must be \
            allowed to read all keys.\n\n\
            q or Ctrl-C quits, the space bar refreshes. If the output is not a terminal, frames are printed one after \
-           the other, and notes about alarms, errors and releases go to stderr. NO_COLOR turns colors off.",
+           the other. NO_COLOR turns colors off.",
     flags: &[
         Flag::duration("interval", "2s", "refresh interval"),
         Flag::int("count", "frames to show (0 means until interrupted)"),
@@ -135,13 +134,7 @@ async fn show(
             return Err(failure::request(error));
         }
         let prefixes = keys.as_ref().map(Keys::take);
-        let frame = view::frame(members, &limits, prefixes.as_ref(), screen.size());
-        screen.show(&frame.lines)?;
-        for note in &frame.stderr {
-            retcd_command_line::write_err(
-                escape::for_stderr(&(note.render(false) + "\n")).as_bytes(),
-            );
-        }
+        screen.show(&view::frame(members, &limits, prefixes.as_ref(), screen.size()))?;
         shown += 1;
         if frames == Some(shown) {
             return Ok(());

@@ -17,11 +17,8 @@ pub(crate) fn text(facts: &Facts, report: &Report, columns: Option<usize>) -> Ve
         let members: Vec<_> =
             facts.members.iter().map(|it| format!("{} ({})", it.name, it.kind.name())).collect();
         page.add(Style::Plain, 0, &format!("Members: {}", members.join(", ")));
-        // The piped report of a healthy cluster has the lines of earlier releases.
-        if columns.is_some() || !findings.is_empty() {
-            let style = verdict_style(report.verdict.level);
-            page.add(style, 0, &format!("Verdict: {}.", report.verdict.summary));
-        }
+        let style = verdict_style(report.verdict.level);
+        page.add(style, 0, &format!("Verdict: {}.", report.verdict.summary));
         page.lines.push(Line::default());
     }
     for finding in &findings {
@@ -31,9 +28,7 @@ pub(crate) fn text(facts: &Facts, report: &Report, columns: Option<usize>) -> Ve
     for notice in &report.notices {
         page.add(Style::Warning, 0, &format!("Notice: {notice}"));
     }
-    // A pipe gets a line for each member, as in earlier releases.
-    let merged = facts.members.iter().filter(|_| columns.is_some());
-    page.skipped(report, &merged.map(|it| it.name.as_str()).collect::<Vec<_>>());
+    page.skipped(report, &facts.members.iter().map(|it| it.name.as_str()).collect::<Vec<_>>());
     // With another verdict, the findings and the skipped checks name the gaps.
     for gap in report.verdict.unknown.iter().filter(|_| report.verdict.level == Level::Healthy) {
         page.add(Style::Remark, 0, &format!("Unknown: {gap}"));

@@ -158,9 +158,7 @@ async fn one_endpoint_reaches_all_members_and_may_hang_or_die() {
             .all(|release| it.stdout.contains(&format!("\"Release\" : \"{release}\"\n")))
     });
     Printed::until(&tool, "top --count=1", |it| {
-        it.stderr.contains("  releases: ")
-            && it.stderr.contains(&format!("{third} ("))
-            && it.stderr.contains(&retcd)
+        it.stdout.contains(third) && it.stdout.contains(&retcd) && it.stdout.contains(" keys, ")
     });
     let relayed = client(&cluster.endpoint(1))
         .inspection()

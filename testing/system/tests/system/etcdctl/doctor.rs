@@ -133,6 +133,9 @@ async fn is_healthy_with_writes_and_compactions(plan: Plan) {
         run(&tool, line);
     }
     assert_eq!(healthy(&tool, "").all("members", "state").collect::<Vec<_>>(), ["up"; 3]);
+    Printed::until(&tool, "doctor --no-hashes", |it| {
+        it.stdout.contains("\nVerdict: The cluster survives")
+    });
     assert_eq!(cluster.status(0).await.unwrap().header.unwrap().revision, 4, "it only reads");
 
     cluster.links().set_round_trip(Duration::from_millis(50));

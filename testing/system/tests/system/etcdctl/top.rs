@@ -32,7 +32,7 @@ const USERS: &[&str] = &[
     "user grant-role app app",
 ];
 
-/// Waits for frames that have `text`, and do not call the member down. Returns them with the notes on stderr.
+/// Waits for frames that have `text`, and do not call the member down.
 #[track_caller]
 fn shows(tool: &Tool, flags: &str, text: &str) -> String {
     let line = format!("{flags} top --count=2 --interval=100ms");
@@ -40,8 +40,7 @@ fn shows(tool: &Tool, flags: &str, text: &str) -> String {
         stdout.contains(text)
             && ![" down ", "none of", "missing"].iter().any(|it| stdout.contains(it))
     };
-    let printed = Printed::until(tool, &line, is_expected);
-    printed.stdout + &printed.stderr
+    Printed::until(tool, &line, is_expected).stdout
 }
 
 #[tokio::test]
@@ -59,9 +58,10 @@ async fn each_alarm_is_shown_once_with_its_member() {
         ];
         let printed = Printed::until(&etcdctl(&cluster.endpoint(0)), "top --count=1", |it| {
             it.stdout.contains("2 of 2 members")
-                && notes.iter().all(|note| it.stderr.contains(note))
+                && notes.iter().all(|note| it.stdout.contains(note))
         });
-        assert_eq!(printed.stderr.matches("NOSPACE").count(), 1, "{printed:#?}");
+        assert_eq!(printed.stdout.matches("alarm NOSPACE for").count(), 1, "{printed:#?}");
+        assert_eq!(printed.stderr, "");
     }
 }
 
@@ -70,7 +70,7 @@ async fn errors_of_a_status_are_shown() {
     let mut cluster = Cluster::start(Plan::new(2)).await;
     cluster.kill(1);
     let note = format!("  error at {}: no leader\n", cluster.name(0));
-    Printed::until(&etcdctl(&cluster.endpoint(0)), "top --count=1", |it| it.stderr.contains(&note));
+    Printed::until(&etcdctl(&cluster.endpoint(0)), "top --count=1", |it| it.stdout.contains(&note));
 }
 
 #[tokio::test]
@@ -145,7 +145,7 @@ fn unreadable_metrics_are_explained() {
     ];
     let _member = Member::start(&server_binary(), flags.as_flattened());
     Printed::until(&etcdctl(&grpc.address()), "top --count=1", |it| {
-        it.stderr.contains("  no rates or memory for m1: cannot read /metrics (")
+        it.stdout.contains("  no rates or memory for m1: cannot read /metrics (")
     });
 }
 

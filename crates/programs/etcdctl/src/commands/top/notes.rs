@@ -1,7 +1,7 @@
 //! The notes below the table of members: alarms, errors, and why figures are missing.
 //!
-//! Scripts find a member's row by the name at its start, so the notes that are made here begin with a fixed word. The lines
-//! in a pipe are those of 0.2.1: a new kind of note has [`Note::is_piped`] off.
+//! Scripts find a member's row by the name at its start, so the notes that are made here begin with
+//! a fixed word.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,24 +13,7 @@ use crate::print::color::Style;
 
 const STATUS_PERMISSION: &str = "this user may not read the status of members, which etcd may show only to root; pass another --user";
 
-#[derive(PartialEq)]
-pub(super) struct Note {
-    pub(super) style: Style,
-    pub(super) text: String,
-    /// Whether a frame in a pipe has it. Otherwise it goes to stderr.
-    pub(super) is_piped: bool,
-}
-
-impl Note {
-    /// Why figures of a member are missing from the table.
-    pub(super) fn absence(text: String) -> Self {
-        Note { style: Style::Warning, text, is_piped: true }
-    }
-
-    pub(super) fn extra(style: Style, text: String) -> Self {
-        Note { style, text, is_piped: false }
-    }
-}
+pub(super) type Note = (Style, String);
 
 /// The most urgent first.
 pub(super) fn of(members: &Members) -> Vec<Note> {
@@ -60,22 +43,21 @@ pub(super) fn of(members: &Members) -> Vec<Note> {
         let text = format!("verdict: {}. Run `etcdctl doctor` for a plan.", verdict.summary);
         headline = match verdict.level {
             Level::Healthy => None,
-            Level::Unknown | Level::Degraded => Some(Note::extra(Style::Warning, text)),
-            Level::Critical => Some(Note::extra(Style::Critical, text)),
+            Level::Unknown | Level::Degraded => Some((Style::Warning, text)),
+            Level::Critical => Some((Style::Critical, text)),
         };
     }
     let missing = members.errors(!missing.is_empty()).chain(missing);
     let conditions = conditions("error", true).chain(conditions("notice", false));
-    let warnings = impaired.into_iter().chain(conditions).chain(unread);
+    let warnings = denials.chain(missing).chain(impaired).chain(conditions).chain(unread);
     headline
         .into_iter()
         .chain(alarms(members))
-        .chain(denials.chain(missing).map(Note::absence))
-        .chain(warnings.map(|text| Note::extra(Style::Warning, text)))
+        .chain(warnings.map(|text| (Style::Warning, text)))
         .collect()
 }
 
-/// Which members run which release. Scripts read etcd's version from the table, so this is a line of its own.
+/// Which members run which release, for a terminal that is too narrow for that column.
 pub(super) fn releases(members: &Members) -> Option<String> {
     let known = members.states.iter().map(|state| (state.overview.release.as_str(), state));
     let groups = grouped(members, known.filter(|(release, _)| !release.is_empty()));
@@ -109,6 +91,6 @@ fn alarms(members: &Members) -> impl Iterator<Item = Note> {
         });
         let names = names.collect::<Vec<_>>().join(", ");
         let text = format!("alarm {kind} for {names}: {effect}");
-        (!names.is_empty()).then(|| Note::extra(Style::Critical, text))
+        (!names.is_empty()).then(|| (Style::Critical, text))
     })
 }

@@ -7,7 +7,7 @@ use unicode_width::UnicodeWidthStr;
 use super::keys::Prefixes;
 use super::members::{Members, State, is_leader};
 use super::names;
-use super::notes::{self, Note};
+use super::notes;
 use crate::columns::wrap;
 use crate::print::color::{Line, Style};
 use crate::print::{limits, size, without_controls};
@@ -39,53 +39,41 @@ const PREFIX_WIDTH_MIN: usize = 16;
 const KEYS_PERMISSION: &str =
     "this user may not read all keys, so prefixes are not shown; pass another --user, or --no-keys";
 
-pub(super) struct Frame {
-    pub(super) lines: Vec<Line>,
-    /// The notes that a pipe does not get.
-    pub(super) stderr: Vec<Line>,
-}
-
 /// Draws a frame. `columns_and_rows` is what it must fit into, if anything.
 pub(super) fn frame(
     members: &Members,
     limits: &[LimitUse],
     prefixes: Option<&Prefixes>,
     columns_and_rows: Option<(usize, usize)>,
-) -> Frame {
+) -> Vec<Line> {
     let columns = columns_and_rows.map(|(columns, _)| columns);
     let width = columns.unwrap_or(usize::MAX);
     let has_leader = members.reference().is_some_and(|status| status.leader != 0);
     let style = if has_leader { Style::Heading } else { Style::Critical };
     let mut lines: Vec<_> =
         joined(&title(members), width).iter().map(|line| Line::new(style, line)).collect();
-    let is_terminal = columns.is_some();
-    if is_terminal {
-        lines
-            .extend(joined(&summary(&members.summary), width).iter().map(|line| Line::plain(line)));
-    }
+    lines.extend(joined(&summary(&members.summary), width).iter().map(|line| Line::plain(line)));
     lines.push(Line::default());
-    let rows: Vec<_> =
-        members.states.iter().map(|state| row(members, state, is_terminal)).collect();
+    let rows: Vec<_> = members.states.iter().map(|state| row(members, state)).collect();
     let table = member_lines(&rows, columns);
-    let shows_releases = is_terminal && table[0].render(false).contains("VERSION");
+    let shows_releases = table[0].render(false).contains("VERSION");
     lines.extend(table);
     let mut notes = notes::of(members);
     let releases = notes::releases(members).filter(|_| !shows_releases);
-    notes.extend(releases.map(|text| Note::extra(Style::Plain, text)));
+    notes.extend(releases.map(|text| (Style::Plain, text)));
     let denial = prefixes.and_then(|prefixes| prefixes.denial);
-    let denied = denial.map(|denial| Note::absence(denial.explain(KEYS_PERMISSION)));
+    let denied = denial.map(|denial| (Style::Warning, denial.explain(KEYS_PERMISSION)));
     notes.extend(denied.filter(|note| !notes.contains(note)));
     let overdue = prefixes.and_then(|prefixes| prefixes.overdue).filter(|_| denial.is_none());
     notes.extend(overdue.map(|age| {
-        Note::extra(
+        (
             Style::Warning,
             format!("prefixes are {} s old: --endpoints do not return them", age.as_secs()),
         )
     }));
-    let mut stderr = Vec::new();
-    for note in notes {
-        let destination = if is_terminal || note.is_piped { &mut lines } else { &mut stderr };
-        destination.extend(wrapped(note.style, &note.text, width));
+    for (style, text) in notes {
+        lines
+            .extend(wrap(&without_controls(&text), 2, width).iter().map(|it| Line::new(style, it)));
     }
     if !limits.is_empty() {
         lines.push(Line::default());
@@ -104,7 +92,7 @@ pub(super) fn frame(
             line.cut(columns);
         }
     }
-    Frame { lines, stderr }
+    lines
 }
 
 fn limit_lines(mut all: Vec<LimitUse>) -> Vec<Line> {
@@ -189,12 +177,6 @@ fn joined(parts: &[String], columns: usize) -> Vec<String> {
     lines
 }
 
-/// A note, indented, on as many lines as it needs.
-fn wrapped(style: Style, note: &str, columns: usize) -> Vec<Line> {
-    let lines = wrap(&without_controls(note), 2, columns);
-    lines.iter().map(|line| Line::new(style, line)).collect()
-}
-
 /// The table of members, in the columns that fit. Below it stand the names of the others.
 fn member_lines(rows: &[[Line; HEADER.len()]], columns: Option<usize>) -> Vec<Line> {
     let mut hidden = &DISPENSABLE[..0];
@@ -219,7 +201,7 @@ fn member_lines(rows: &[[Line; HEADER.len()]], columns: Option<usize>) -> Vec<Li
     }
 }
 
-fn row(members: &Members, state: &State, shows_release: bool) -> [Line; HEADER.len()] {
+fn row(members: &Members, state: &State) -> [Line; HEADER.len()] {
     let number =
         |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
     let rate =
@@ -250,7 +232,7 @@ fn row(members: &Members, state: &State, shows_release: bool) -> [Line; HEADER.l
         row[5] = status.raft_applied_index.to_string();
         row[6] = members.behind(status).to_string();
     }
-    if shows_release && !state.overview.release.is_empty() {
+    if !state.overview.release.is_empty() {
         row[2].clone_from(&state.overview.release);
     }
     row[7] = rate(rates.map(|rates| rates.puts));
