@@ -3,10 +3,9 @@
 use retcd_api::retcdpb::{
     ChangesRequest, ChangesResponse, ChildrenRequest, ChildrenResponse, ConditionsRequest,
     ConditionsResponse, DecodeRequest, DecodeResponse, HistoryRequest, HistoryResponse,
-    KindsRequest, KindsResponse, LimitsRequest, LimitsResponse, LoadRequest, LoadResponse,
-    LocksRequest, LocksResponse, MembersRequest, MembersResponse, MigrationRequest,
-    MigrationResponse, OverviewRequest, OverviewResponse, RedundancyRequest, RedundancyResponse,
-    RulesRequest, RulesResponse, SearchRequest, SearchResponse, UsageRequest, UsageResponse,
+    KindsRequest, KindsResponse, LimitsRequest, LimitsResponse, LocksRequest, LocksResponse,
+    MigrationRequest, MigrationResponse, OverviewRequest, OverviewResponse, RulesRequest,
+    RulesResponse, SearchRequest, SearchResponse, UsageRequest, UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -119,16 +118,6 @@ impl Inspection {
         Ok(reply)
     }
 
-    /// The state of every member, as the one that is asked hears it from the others.
-    pub async fn members(&self) -> Result<MembersResponse, Error> {
-        self.ask("/retcdpb.Inspection/Members", &MembersRequest {}).await
-    }
-
-    /// What the member has done since its start.
-    pub async fn load(&self) -> Result<LoadResponse, Error> {
-        self.ask("/retcdpb.Inspection/Load", &LoadRequest {}).await
-    }
-
     /// The state, release and load of every member, and who causes the load. Prefixes are those of the store, without a namespace.
     pub async fn overview(&self, request: OverviewRequest) -> Result<OverviewResponse, Error> {
         self.ask("/retcdpb.Inspection/Overview", &request).await
@@ -142,11 +131,6 @@ impl Inspection {
     /// Which members are observers, and which are arbiters.
     pub async fn kinds(&self) -> Result<KindsResponse, Error> {
         self.ask("/retcdpb.Inspection/Kinds", &KindsRequest {}).await
-    }
-
-    /// Which voters the cluster cannot go on without, as its leader sees it. The list is empty if no leader can tell.
-    pub async fn redundancy(&self) -> Result<RedundancyResponse, Error> {
-        self.ask("/retcdpb.Inspection/Redundancy", &RedundancyRequest::default()).await
     }
 
     /// The conditions of the member that answers and, if the request has a timeout, of the others.

@@ -477,68 +477,6 @@ impl ::prost::Name for Lock {
         "/retcdpb.Lock".into()
     }
 }
-/// The request of Members.
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct MembersRequest {}
-impl ::prost::Name for MembersRequest {
-    const NAME: &'static str = "MembersRequest";
-    const PACKAGE: &'static str = "retcdpb";
-    fn full_name() -> ::prost::alloc::string::String {
-        "retcdpb.MembersRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/retcdpb.MembersRequest".into()
-    }
-}
-/// The state of all members.
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct MembersResponse {
-    /// The cluster ID, member ID and revision of the responding member.
-    #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
-    /// The members, ordered by ID.
-    #[prost(message, repeated, tag = "2")]
-    pub members: ::prost::alloc::vec::Vec<MemberState>,
-}
-impl ::prost::Name for MembersResponse {
-    const NAME: &'static str = "MembersResponse";
-    const PACKAGE: &'static str = "retcdpb";
-    fn full_name() -> ::prost::alloc::string::String {
-        "retcdpb.MembersResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/retcdpb.MembersResponse".into()
-    }
-}
-/// The state of a member.
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct MemberState {
-    /// Its name and addresses.
-    #[prost(message, optional, tag = "1")]
-    pub member: ::core::option::Option<super::etcdserverpb::Member>,
-    /// Its response to Status; absent if it did not respond.
-    #[prost(message, optional, tag = "2")]
-    pub status: ::core::option::Option<super::etcdserverpb::StatusResponse>,
-    /// Why the status is absent.
-    #[prost(string, tag = "3")]
-    pub error: ::prost::alloc::string::String,
-    /// Its latest round-trip times to other members.
-    #[prost(message, repeated, tag = "4")]
-    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
-}
-impl ::prost::Name for MemberState {
-    const NAME: &'static str = "MemberState";
-    const PACKAGE: &'static str = "retcdpb";
-    fn full_name() -> ::prost::alloc::string::String {
-        "retcdpb.MemberState".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/retcdpb.MemberState".into()
-    }
-}
 /// The round-trip time to another member.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -558,44 +496,6 @@ impl ::prost::Name for RoundTrip {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/retcdpb.RoundTrip".into()
-    }
-}
-/// The request of Load.
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LoadRequest {}
-impl ::prost::Name for LoadRequest {
-    const NAME: &'static str = "LoadRequest";
-    const PACKAGE: &'static str = "retcdpb";
-    fn full_name() -> ::prost::alloc::string::String {
-        "retcdpb.LoadRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/retcdpb.LoadRequest".into()
-    }
-}
-/// The load of the member since its start.
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct LoadResponse {
-    /// The cluster ID, member ID and revision of the responding member.
-    #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
-    /// The Unix times of the samples, in seconds, ascending.
-    #[prost(int64, repeated, tag = "2")]
-    pub times: ::prost::alloc::vec::Vec<i64>,
-    /// The measured series.
-    #[prost(message, repeated, tag = "3")]
-    pub series: ::prost::alloc::vec::Vec<Series>,
-}
-impl ::prost::Name for LoadResponse {
-    const NAME: &'static str = "LoadResponse";
-    const PACKAGE: &'static str = "retcdpb";
-    fn full_name() -> ::prost::alloc::string::String {
-        "retcdpb.LoadResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/retcdpb.LoadResponse".into()
     }
 }
 /// The request of Rules.
@@ -636,27 +536,6 @@ impl ::prost::Name for RulesResponse {
         "/retcdpb.RulesResponse".into()
     }
 }
-/// One metric over time.
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Series {
-    /// The name of the metric, which ends with its unit.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// One value for each time.
-    #[prost(double, repeated, tag = "2")]
-    pub values: ::prost::alloc::vec::Vec<f64>,
-}
-impl ::prost::Name for Series {
-    const NAME: &'static str = "Series";
-    const PACKAGE: &'static str = "retcdpb";
-    fn full_name() -> ::prost::alloc::string::String {
-        "retcdpb.Series".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/retcdpb.Series".into()
-    }
-}
 /// The request of Kinds.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -693,44 +572,6 @@ impl ::prost::Name for KindsResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/retcdpb.KindsResponse".into()
-    }
-}
-/// The request of Redundancy.
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RedundancyRequest {}
-impl ::prost::Name for RedundancyRequest {
-    const NAME: &'static str = "RedundancyRequest";
-    const PACKAGE: &'static str = "retcdpb";
-    fn full_name() -> ::prost::alloc::string::String {
-        "retcdpb.RedundancyRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/retcdpb.RedundancyRequest".into()
-    }
-}
-/// The voters as the leader sees them.
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RedundancyResponse {
-    /// The cluster ID, member ID and revision of the responding member.
-    #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
-    /// Empty without a leader, and while etcd or an older release leads.
-    #[prost(message, repeated, tag = "2")]
-    pub voters: ::prost::alloc::vec::Vec<VoterState>,
-    /// The number of voters that respond and have all data, alone or with an arbiter's log.
-    #[prost(uint32, tag = "3")]
-    pub copies: u32,
-}
-impl ::prost::Name for RedundancyResponse {
-    const NAME: &'static str = "RedundancyResponse";
-    const PACKAGE: &'static str = "retcdpb";
-    fn full_name() -> ::prost::alloc::string::String {
-        "retcdpb.RedundancyResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/retcdpb.RedundancyResponse".into()
     }
 }
 /// The state of a voter.
@@ -1412,10 +1253,10 @@ impl ::prost::Name for OverviewResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberOverview {
-    /// Its name, addresses and status.
+    /// Its name, addresses, status and conditions.
     #[prost(message, optional, tag = "1")]
-    pub state: ::core::option::Option<MemberState>,
-    /// The program and its version, such as "retcd 0.2.2" or "etcd 3.6.5"; empty if the member does
+    pub state: ::core::option::Option<MemberConditions>,
+    /// The program and its version, such as "retcd 0.2.4" or "etcd 3.6.5"; empty if the member does
     /// not answer.
     #[prost(string, tag = "2")]
     pub release: ::prost::alloc::string::String,
@@ -1428,7 +1269,7 @@ pub struct MemberOverview {
     /// Absent without continuous backup.
     #[prost(message, optional, tag = "5")]
     pub backup: ::core::option::Option<BackupState>,
-    /// Absent for etcd and for older releases.
+    /// Absent for etcd.
     #[prost(message, optional, tag = "6")]
     pub encryption: ::core::option::Option<EncryptionState>,
     /// The durations of its writes and reads, if they were requested.
@@ -1719,7 +1560,7 @@ impl ::prost::Name for ConditionsResponse {
         "/retcdpb.ConditionsResponse".into()
     }
 }
-/// A MemberState, with the same encoding, and the member's own report.
+/// The state of a member, with its own report.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberConditions {
@@ -1735,7 +1576,7 @@ pub struct MemberConditions {
     /// The latest round-trip times to other members.
     #[prost(message, repeated, tag = "4")]
     pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
-    /// Absent without a status, and for releases before 0.2.3.
+    /// Absent without a status, and in the overview of release 0.2.4.
     #[prost(message, optional, tag = "5")]
     pub report: ::core::option::Option<MemberReport>,
 }
@@ -1907,7 +1748,7 @@ impl ConditionSeverity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ConditionCode {
-    /// An error of a release without condition codes.
+    /// Any other error in the status of an etcd member.
     Other = 0,
     /// The member has no leader.
     NoLeader = 1,
@@ -2225,50 +2066,6 @@ pub mod inspection_client {
             req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Locks"));
             self.inner.unary(req, path, codec).await
         }
-        /// Collects the status of every member.
-        pub async fn members(
-            &mut self,
-            request: impl tonic::IntoRequest<super::MembersRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::MembersResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/retcdpb.Inspection/Members",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("retcdpb.Inspection", "Members"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Reports the member's load over time.
-        pub async fn load(
-            &mut self,
-            request: impl tonic::IntoRequest<super::LoadRequest>,
-        ) -> std::result::Result<tonic::Response<super::LoadResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/retcdpb.Inspection/Load");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Load"));
-            self.inner.unary(req, path, codec).await
-        }
         /// Reports the cluster's feature level.
         pub async fn rules(
             &mut self,
@@ -2305,31 +2102,6 @@ pub mod inspection_client {
             let path = http::uri::PathAndQuery::from_static("/retcdpb.Inspection/Kinds");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Kinds"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Reports which voters must not stop, according to the leader.
-        pub async fn redundancy(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RedundancyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RedundancyResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/retcdpb.Inspection/Redundancy",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("retcdpb.Inspection", "Redundancy"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the quotas and rate limits of users and prefixes, with their usage.

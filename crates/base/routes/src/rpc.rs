@@ -226,15 +226,9 @@ rpcs! {
         (Read) Read [keys];
     Locks: "retcdpb.Inspection" "Locks" Unary [] ["inspection/locks"]
         (Read) Read [keys];
-    Members: "retcdpb.Inspection" "Members" Unary [Learner Arbiter] ["inspection/members"]
-        (Login) Read [];
-    Load: "retcdpb.Inspection" "Load" Unary [Learner Arbiter] ["inspection/load"]
-        (Login) Read [];
     Rules: "retcdpb.Inspection" "Rules" Unary [Learner Arbiter] ["inspection/rules"]
         (Login) Read [];
     Kinds: "retcdpb.Inspection" "Kinds" Unary [Learner Arbiter] ["inspection/kinds"]
-        (Login) Read [];
-    Redundancy: "retcdpb.Inspection" "Redundancy" Unary [Learner Arbiter] ["inspection/redundancy"]
         (Login) Read [];
     Migration: "retcdpb.Inspection" "Migration" Unary [Learner Arbiter] ["inspection/migration"]
         (Login) Read [];

@@ -5,8 +5,6 @@ use retcd_api::etcdserverpb::{AlarmMember, AlarmType};
 pub use retcd_api::retcdpb::{Condition, ConditionCode as Code, ConditionSeverity};
 
 const ERROR_PREFIX: &str = "etcdserver: ";
-/// How retcd 0.2.2 and older, which have no codes, report [`Code::RestartWouldFail`].
-const OLD_RESTART_ERROR: &str = "etcdserver: a restart of this member would fail";
 
 /// The evidence of [`Code::Lagging`] at a member that only needs time.
 pub const INSTALLING: &str = "this member lags behind the leader, and is installing a snapshot; \
@@ -80,7 +78,6 @@ pub(crate) fn of_status_error(error: &str) -> Condition {
     match alarm {
         Some((member_id, kind)) => of_alarm(&AlarmMember { member_id, alarm: kind.into() }),
         None if error == RpcError::NoLeader.message() => new(Code::NoLeader, error),
-        None if error.starts_with(OLD_RESTART_ERROR) => new(Code::RestartWouldFail, error),
         None => new(Code::Other, error),
     }
 }

@@ -101,7 +101,7 @@ pub struct MemberFacts {
     pub liveness: Liveness,
     pub conditions: Observed<Vec<Condition>>,
     pub host: Option<HostSettings>,
-    /// Whether it has authentication without peer mTLS. etcd and older releases do not report it.
+    /// Whether it has authentication without peer mTLS. etcd does not report it.
     pub has_open_peer_port: Option<bool>,
     /// If the member has not answered directly, this has at most a status that another member has relayed.
     pub seen: Observation,

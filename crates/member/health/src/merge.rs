@@ -2,7 +2,7 @@
 //! reached directly.
 
 use retcd_api::etcdserverpb::{Member, MemberListResponse};
-use retcd_api::retcdpb::{ConditionsResponse, MemberConditions, VoterState};
+use retcd_api::retcdpb::{ConditionsResponse, MemberConditions, MemberReport};
 
 use crate::condition::{self, Code};
 use crate::facts::{
@@ -18,14 +18,12 @@ pub struct Response {
     pub member_id: Option<u64>,
     /// This member, and the others if it was asked for them. Empty from etcd.
     pub view: Observed<ConditionsResponse>,
-    /// The leader's view of the voters, from a release whose members have no report.
-    pub voter_states: Vec<VoterState>,
 }
 
 impl Response {
     pub fn missing(endpoint: &str, reason: &Missing) -> Self {
         let seen = Observation { endpoint: endpoint.to_owned(), ..Observation::missing(reason) };
-        Response { seen, member_id: None, view: Err(reason.clone()), voter_states: Vec::new() }
+        Response { seen, member_id: None, view: Err(reason.clone()) }
     }
 
     /// Why the endpoint has not answered.
@@ -96,8 +94,8 @@ pub fn merge(request: Request, responses: &[Response], earlier: Option<&Facts>) 
 
     let leader = facts.leader().map(MemberFacts::id);
     let reports = own.iter().flat_map(|it| it.states()).filter(|it| id_of(it) == leader);
-    let reported = reports.filter_map(|it| Some(&it.report.as_ref()?.voters));
-    let states = reported.chain(own.iter().map(|it| &it.voter_states)).find(|it| !it.is_empty());
+    let states =
+        reports.filter_map(|it| Some(&it.report.as_ref()?.voters)).find(|it| !it.is_empty());
     for member in &mut facts.members {
         member.by_leader =
             states.into_iter().flatten().find(|it| it.member == member.id()).copied();
@@ -223,7 +221,7 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
         client_url,
         answering_ids: member.client_ur_ls.iter().filter_map(answer_at).collect(),
         by_leader: None,
-        reached_peers: reached_peers(direct, state.copied(), &seen),
+        reached_peers: reached_peers(direct, report, &seen),
         peer_errors: failed.filter_map(|it| Some((id_of(it)?, it.error.clone()))).collect(),
         round_trips: trips.map(|trip| (trip.member, trip.seconds)).collect(),
         unapplied_entries: 0,
@@ -233,7 +231,7 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
     }
 }
 
-/// etcd and earlier releases do not report this obstacle, but their command line shows it.
+/// etcd does not report this obstacle, but its command line shows it.
 fn add_restart_obstacle(member: &mut MemberFacts) {
     let is_missing = member.has_flag("force-new-cluster") && !member.has(Code::RestartWouldFail);
     if is_missing && let Ok(conditions) = &mut member.conditions {
@@ -260,21 +258,16 @@ fn kind(member: &Member, seen: &Observation, is_shadow: bool, responses: &[&Resp
 
 fn reached_peers(
     direct: Option<&Response>,
-    state: Option<&MemberConditions>,
+    report: Option<&MemberReport>,
     seen: &Observation,
 ) -> Observed<Vec<u64>> {
-    let Some(state) = state else {
+    let Some(report) = report else {
         let metrics = seen.metrics.as_ref().map_err(Clone::clone)?;
         let active = metrics.active("etcd_network_active_peers", "Remote");
         return Ok(active.filter_map(|id| u64::from_str_radix(id, 16).ok()).collect());
     };
     let asked = || direct.iter().flat_map(|it| it.states());
-    let mut peers: Vec<u64> = match &state.report {
-        Some(report) => report.connected_peers.clone(),
-        None => {
-            state.round_trips.iter().map(|it| it.member).chain(asked().filter_map(id_of)).collect()
-        }
-    };
+    let mut peers = report.connected_peers.clone();
     // A stream stays open for some seconds after its link has failed.
     peers.retain(|id| !asked().any(|it| id_of(it) == Some(*id) && !is_reached(it)));
     Ok(peers)
@@ -314,7 +307,7 @@ fn id_of(state: &MemberConditions) -> Option<u64> {
 
 /// Whether the member has answered at its peer URL.
 fn is_reached(state: &MemberConditions) -> bool {
-    state.status.is_some() || state.error.starts_with(retcd_load::ETCD_MEMBER)
+    state.status.is_some() || state.error == retcd_load::ETCD_MEMBER
 }
 
 /// A member's name without control characters, or its ID until it has started.

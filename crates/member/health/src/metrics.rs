@@ -54,9 +54,6 @@ impl Metrics {
         if let Some(version) = self.active("retcd_build_info", "version").next() {
             return Some(format!("retcd {version}"));
         }
-        if self.samples.iter().any(|sample| sample.name.starts_with("retcd_")) {
-            return Some(retcd_load::OLDER_RETCD.to_owned());
-        }
         Some(format!("etcd {}", self.active("etcd_server_version", "server_version").next()?))
     }
 

@@ -1,7 +1,6 @@
 //! The minor releases of the members, and the cluster version.
 
 use crate::facts::{Facts, MemberFacts};
-use crate::metrics::Metrics;
 
 /// A new cluster has this version until the leader has asked all members for theirs.
 const INITIAL_CLUSTER_VERSION: (u32, u32) = (3, 0);
@@ -18,13 +17,6 @@ impl Facts {
 impl MemberFacts {
     pub(crate) fn release(&self) -> Option<(u32, u32)> {
         major_minor(&self.status()?.version)
-    }
-
-    /// Whether it reports all obstacles to its restart, as retcd does since 0.2.4.
-    pub(crate) fn reports_obstacles(&self) -> bool {
-        let release = self.seen.metrics.as_ref().ok().and_then(Metrics::release);
-        let older = [retcd_load::OLDER_RETCD, "retcd 0.2.1", "retcd 0.2.2", "retcd 0.2.3"];
-        self.is_retcd && !release.is_some_and(|it| older.contains(&it.as_str()))
     }
 
     pub(crate) fn holds_version(&self) -> bool {

@@ -85,7 +85,7 @@ impl Verdict {
         let allows = |it: &Finding| it.allows_restart() && it.severity < Severity::Critical;
         self.may_restart &= checks.iter().flat_map(|it| &it.findings).all(allows);
         let heard = facts.members.iter().filter(|it| it.status().is_some());
-        let silent = names(heard.filter(|it| !it.reports_obstacles()));
+        let silent = names(heard.filter(|it| !it.is_retcd));
         if !silent.is_empty() && facts.request.scope != Scope::Service {
             self.unknown.push(format!(
                 "the variables, files and loaded CAs of {silent} (their release does not report them)"

@@ -30,12 +30,12 @@ pub struct Totals {
 
 /// The growth of counters and histograms in a period, and the gauges at its end.
 #[derive(Debug, Clone)]
-pub struct Sample {
+struct Sample {
     start: f64,
-    pub end: f64,
+    end: f64,
     /// The measured part of the period.
     seconds: f64,
-    pub growth: Totals,
+    growth: Totals,
 }
 
 #[derive(Debug, Default)]
@@ -72,10 +72,6 @@ impl LoadHistory {
     /// Notes that a measurement has failed, which leaves a gap in the curves.
     pub fn interrupt(&mut self) {
         self.last = None;
-    }
-
-    pub fn samples(&self) -> &[Sample] {
-        &self.samples
     }
 
     /// Adds the requested curves to a member's overview. `gauges` are the current ones, if they are newer than the last sample.

@@ -18,11 +18,9 @@ mod timeline;
 pub use self::clients::{busiest, merge_clients};
 pub use self::cluster::{combine, latest};
 pub use self::histogram::Buckets;
-pub use self::history::{INTERVAL, LoadHistory, Sample, Totals};
+pub use self::history::{INTERVAL, LoadHistory, Totals};
 pub use self::measures::{Counter, Gauge, Latency};
 pub use self::timeline::Timeline;
 
-/// The start of `MemberState.error` for an etcd member that is up. etcdctl and the console match it.
-pub const ETCD_MEMBER: &str = "a member of etcd";
-/// The release of a retcd member that does not report it.
-pub const OLDER_RETCD: &str = "retcd 0.2.1 or older";
+/// The `error` in the state of an etcd member that has answered at its peer URL.
+pub const ETCD_MEMBER: &str = "a member of etcd tells its state only to clients";

@@ -76,13 +76,6 @@ measures! {
 
 const PERCENTILES: [(f64, &str); 2] = [(0.5, "p50"), (0.99, "p99")];
 
-impl Latency {
-    /// The quantile and the name of each curve, such as 0.99 and `write_p99_seconds`.
-    pub fn curves(self) -> [(f64, String); PERCENTILES.len()] {
-        PERCENTILES.map(|(quantile, label)| (quantile, format!("{}_{label}_seconds", self.name())))
-    }
-}
-
 /// The source of a curve.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Measure {
@@ -97,7 +90,12 @@ impl Measure {
         let counters = Counter::ALL.map(|it| (it.name().to_owned(), Measure::Counter(it)));
         let gauges = Gauge::ALL.map(|it| (it.name().to_owned(), Measure::Gauge(it)));
         let percentiles = Latency::ALL.into_iter().flat_map(|latency| {
-            latency.curves().map(|(quantile, name)| (name, Measure::Percentile(latency, quantile)))
+            PERCENTILES.map(|(quantile, label)| {
+                (
+                    format!("{}_{label}_seconds", latency.name()),
+                    Measure::Percentile(latency, quantile),
+                )
+            })
         });
         let all = counters.into_iter().chain(gauges).chain(percentiles);
         all.filter(|(name, _)| names.is_empty() || names.contains(name)).collect()

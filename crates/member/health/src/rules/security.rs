@@ -89,7 +89,7 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
                 let step = Step::advice("Check that all members trust its CA and its names.", []);
                 check.report("certificate-untrusted", Warning, message, Remedy::Now(step));
             }
-            (Some((member, _)), _, ChainSource::PeerUrl(_)) if !member.reports_obstacles() => {
+            (Some((member, _)), _, ChainSource::PeerUrl(_)) if !member.is_retcd => {
                 check.skip("the CA of the peer certificates is not in --cacert");
             }
             _ => {}
@@ -135,7 +135,7 @@ fn owner<'a>(facts: &'a Facts, source: &ChainSource) -> Option<&'a MemberFacts> 
 fn is_settled(member: &MemberFacts, source: &ChainSource, issuer: Issuer) -> bool {
     let is_automatic = issuer == Issuer::Itself
         && matches!(source, ChainSource::PeerUrl(_))
-        && (member.reports_obstacles() || member.has_flag("peer-auto-tls"));
+        && (member.is_retcd || member.has_flag("peer-auto-tls"));
     is_automatic || member.has(Code::CertificateExpiring) || member.has(Code::CertificateInvalid)
 }
 

@@ -230,7 +230,7 @@ impl World {
             clock_offset: Ok(-0.5..=0.5),
         };
         let view = unless(lacks(Fact::Conditions), view);
-        Response { seen, member_id: Some(host.id), view, voter_states: Vec::new() }
+        Response { seen, member_id: Some(host.id), view }
     }
 }
 

@@ -95,9 +95,7 @@ fn is_monitoring(rpc: Rpc) -> bool {
         Rpc::Overview
             | Rpc::Status
             | Rpc::MemberList
-            | Rpc::Members
             | Rpc::Kinds
-            | Rpc::Redundancy
             | Rpc::Conditions
             | Rpc::ClusterHealth
             | Rpc::Migration

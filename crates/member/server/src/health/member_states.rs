@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use retcd_api::etcdserverpb as pb;
-use retcd_api::retcdpb::{MemberConditions, MemberReport, MemberState, RoundTrip, VoterState};
+use retcd_api::retcdpb::{MemberConditions, MemberReport, RoundTrip, VoterState};
 use retcd_load::ETCD_MEMBER;
 use retcd_replica::redundancy::{Progress, Redundancy};
-use retcd_state_machine::cluster::Member;
 use tokio::task::JoinSet;
 
 use super::{Health, conditions, status};
 use crate::membership::{admission, listing};
-use crate::node::Membership;
 
 /// May be called on the background runtime.
 pub(crate) async fn own(health: &Health) -> MemberConditions {
@@ -36,13 +34,17 @@ pub(crate) async fn own(health: &Health) -> MemberConditions {
     state
 }
 
-/// Asks all other members at once. Takes at most `limit`.
+/// Asks all other members at once. Takes at most `limit`. A failure is in the field `error`.
 pub(crate) async fn of_others(health: &Health, limit: Duration) -> Vec<MemberConditions> {
     let (node, mut requests) = (&health.node, JoinSet::new());
     for member in health.reader.members().into_iter().filter(|it| it.id != node.local.member_id()) {
         let membership = node.membership.clone();
         requests.spawn(async move {
-            let mut state = fetch(&membership, &member, limit).await;
+            let mut state = match membership.state_of(&member, limit).await {
+                Ok(Some(state)) => state,
+                Ok(None) => failed(ETCD_MEMBER.to_owned()),
+                Err(error) => failed(error.to_string()),
+            };
             state.member = Some(listing::to_inspected(member));
             state
         });
@@ -50,29 +52,11 @@ pub(crate) async fn of_others(health: &Health, limit: Duration) -> Vec<MemberCon
     requests.join_all().await
 }
 
-/// A failure is returned in the `error` field.
-pub(super) async fn fetch(
-    membership: &Membership,
-    member: &Member,
-    limit: Duration,
-) -> MemberConditions {
-    match membership.state_of(member, limit).await {
-        Ok(Some(state)) => state,
-        Ok(None) => failed(format!("{ETCD_MEMBER} tells its state only to clients")),
-        Err(error) => failed(error.to_string()),
-    }
-}
-
-fn failed(error: String) -> MemberConditions {
+pub(super) fn failed(error: String) -> MemberConditions {
     MemberConditions { error, ..Default::default() }
 }
 
-pub(crate) fn without_report(state: MemberConditions) -> MemberState {
-    let MemberConditions { member, status, error, round_trips, .. } = state;
-    MemberState { member, status, error, round_trips }
-}
-
-pub(crate) fn voters(redundancy: &Redundancy) -> Vec<VoterState> {
+fn voters(redundancy: &Redundancy) -> Vec<VoterState> {
     let states = redundancy.voters.iter().map(|voter| VoterState {
         member: voter.id,
         answers: voter.progress != Progress::Missing,

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use retcd_api::RETCD_VERSION;
 use retcd_api::error::RpcError;
-use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
+use retcd_api::retcdpb::{MemberOverview, OverviewRequest};
 use retcd_http_server::grpc::Metadata;
 use retcd_peer::client::Client;
 use retcd_state_machine::cluster::Member;
@@ -58,9 +58,8 @@ pub(crate) async fn own(
     health: &Health,
     request: OverviewRequest,
 ) -> Result<MemberOverview, RpcError> {
-    let state = member_states::without_report(member_states::own(health).await);
     let mut overview = MemberOverview {
-        state: Some(state),
+        state: Some(member_states::own(health).await),
         release: format!("retcd {RETCD_VERSION}"),
         backup: health.backup.as_ref().map(BackupStatus::state),
         encryption: Some(health.encryption.state()),
@@ -101,22 +100,17 @@ async fn fetch(
     let answer =
         other.ask(limit, |client| client.overview(request, network.credential(client.url)));
     let mut overview = MemberOverview::default();
-    match answer.await {
+    let error = match answer.await {
         Ok(Some(answer)) => return answer,
-        Ok(None) => {
-            let state = member_states::fetch(membership, member, limit);
-            let (state, version) = tokio::join!(state, other.ask(limit, Client::version));
-            if state.status.is_some() {
-                overview.release = retcd_load::OLDER_RETCD.into();
-            } else if let Ok(version) = version {
+        Ok(None) => match other.ask(limit, Client::version).await {
+            Ok(version) => {
                 overview.release = format!("etcd {}", version.etcdserver);
+                overview.load_error = "only etcdctl console can read its metrics".into();
+                retcd_load::ETCD_MEMBER.to_owned()
             }
-            overview.state = Some(member_states::without_report(state));
-            overview.load_error = "only etcdctl console can read its metrics".into();
-        }
-        Err(error) => {
-            overview.state = Some(MemberState { error: error.to_string(), ..Default::default() });
-        }
-    }
-    overview
+            Err(error) => error.to_string(),
+        },
+        Err(error) => error.to_string(),
+    };
+    MemberOverview { state: Some(member_states::failed(error)), ..overview }
 }

@@ -3,11 +3,11 @@
 mod clients;
 
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use parking_lot::Mutex;
-use retcd_api::retcdpb::{LoadResponse, MemberOverview, OverviewRequest, Series};
-use retcd_load::{Buckets, Counter, Gauge, INTERVAL, Latency, LoadHistory, Sample, Totals};
+use retcd_api::retcdpb::{MemberOverview, OverviewRequest};
+use retcd_load::{Buckets, Counter, Gauge, INTERVAL, Latency, LoadHistory, Totals};
 use retcd_telemetry::metrics::registry::Histogram;
 use retcd_telemetry::metrics::{Hop, Metrics, Sources, resident_bytes};
 use rustix::time::{ClockId, clock_gettime};
@@ -55,35 +55,6 @@ impl Load {
         let gauges = Gauge::ALL.map(|it| gauge(metrics, it));
         self.history.lock().report(request, self.now(), Some(gauges), overview);
         overview.clients = request.clients.then(|| self.clients.report(self.now()));
-    }
-
-    /// All samples, for `Inspection.Load`. Its counters are not rates, and its unknown values are 0.
-    #[expect(clippy::cast_possible_truncation, reason = "ages are far below 2^63 seconds")]
-    pub(crate) fn samples(&self) -> LoadResponse {
-        let samples = self.history.lock().samples().to_vec();
-        let series = |name: &str, value: &dyn Fn(&Sample) -> f64| Series {
-            name: name.to_owned(),
-            values: samples.iter().map(|sample| value(sample).max(0.0)).collect(),
-        };
-        let mut all = Vec::new();
-        all.extend(
-            Counter::ALL.map(|it| series(it.name(), &|sample| sample.growth.counters[it as usize])),
-        );
-        all.extend(
-            Gauge::ALL.map(|it| series(it.name(), &|sample| sample.growth.gauges[it as usize])),
-        );
-        for latency in Latency::ALL {
-            for (part, name) in latency.curves() {
-                // The released names of these series.
-                let name = name.replace("write_", "put_").replace("read_", "range_");
-                all.push(series(&name, &|sample| {
-                    sample.growth.latencies[latency as usize].quantile(part)
-                }));
-            }
-        }
-        let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64() - self.now();
-        let times = samples.iter().map(|sample| (start + sample.end) as i64).collect();
-        LoadResponse { header: None, times, series: all }
     }
 }
 
@@ -171,18 +142,16 @@ mod tests {
             metrics.request_took(RequestKind::ReadonlyTxn, true, Duration::from_micros(70));
         }
         load.history.lock().record(5.0, totals(&metrics));
-        let report = load.samples();
+        let mut overview = MemberOverview::default();
+        load.history.lock().report(&OverviewRequest::default(), 5.0, None, &mut overview);
         for (name, expected) in [
-            ("writes", 10.0),
-            ("put_p50_seconds", 0.011),
-            ("put_p99_seconds", 0.011),
-            ("range_p99_seconds", 70e-6),
+            ("writes", 2.0),
+            ("write_p50_seconds", 0.011),
+            ("write_p99_seconds", 0.011),
+            ("read_p99_seconds", 70e-6),
         ] {
-            let values = &report.series.iter().find(|series| series.name == name).unwrap().values;
-            assert!(
-                values[0] == 0.0 && (values[1] / expected - 1.0).abs() < 0.1,
-                "{name}: {values:?}"
-            );
+            let value = retcd_load::latest(&overview.curves, name).unwrap();
+            assert!((value / expected - 1.0).abs() < 0.1, "{name}: {value}");
         }
     }
 }

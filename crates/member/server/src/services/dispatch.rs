@@ -119,7 +119,6 @@ async fn unary(
                 .boxed()
                 .await
         }
-        Rpc::Redundancy => inspection::redundancy(services, metadata).boxed().await,
         Rpc::Conditions => verdict::conditions(&services.health, metadata, message).boxed().await,
         Rpc::ClusterHealth => verdict::health(&services.health, metadata).boxed().await,
         Rpc::Migration => migration::state(&services.health, metadata).boxed().await,
@@ -149,8 +148,6 @@ async fn unary(
         Rpc::Changes => inspection::changes(services, metadata, message).boxed().await,
         Rpc::History => inspection::history(services, metadata, message).boxed().await,
         Rpc::Locks => inspection::locks(services, metadata, message).boxed().await,
-        Rpc::Members => inspection::members(services, metadata).boxed().await,
-        Rpc::Load => inspection::load(services, metadata).boxed().await,
         Rpc::Rules => inspection::rules(services, metadata).await,
         Rpc::HealthList => Ok(services.grpc_health.list()),
         Rpc::Lock => lock::lock(services, metadata, message).boxed().await,

@@ -1,4 +1,4 @@
-//! The inspection service: the contents of the store, the state of all members, and the load of this one.
+//! The inspection service: the contents of the store, the feature level and the kinds of members.
 
 use bytes::Bytes;
 use retcd_api::error::RpcError;
@@ -14,7 +14,6 @@ use retcd_state_machine::rules::NEWEST_LEVEL;
 use super::Services;
 use crate::calls::metering::{ResponseMeters, admit_read};
 use crate::calls::{Answer, HeaderKind, decode, guard};
-use crate::health::member_states;
 
 pub(super) async fn children(
     services: &Services,
@@ -117,23 +116,6 @@ pub(super) async fn locks(
     Ok(meters.counted(&services.calls, answer(services, &locks)))
 }
 
-pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(&services.calls, metadata).await?;
-    let mut states =
-        member_states::of_others(&services.health, services.config.peer_timeout()).await;
-    if services.reader.member(services.node.local.member_id()).is_some() {
-        states.push(member_states::own(&services.health).await);
-    }
-    states.sort_by_key(|state| state.member.as_ref().map(|member| member.id));
-    let members = states.into_iter().map(member_states::without_report).collect();
-    Ok(answer(services, &pb::MembersResponse { header: None, members }))
-}
-
-pub(super) async fn load(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(&services.calls, metadata).await?;
-    Ok(answer(services, &services.calls.load.samples()))
-}
-
 pub(super) async fn rules(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_authenticated(&services.calls, metadata).await?;
     let level = services.reader.rules_level();
@@ -146,19 +128,6 @@ pub(super) async fn kinds(services: &Services, metadata: &Metadata) -> Result<An
     let ids = |kind| members.iter().filter(|it| it.kind == kind).map(|it| it.id).collect();
     let (observers, arbiters) = (ids(MemberKind::Observer), ids(MemberKind::Arbiter));
     Ok(answer(services, &pb::KindsResponse { header: None, observers, arbiters }))
-}
-
-pub(super) async fn redundancy(
-    services: &Services,
-    metadata: &Metadata,
-) -> Result<Answer, RpcError> {
-    guard::require_authenticated(&services.calls, metadata).await?;
-    let mut response = pb::RedundancyResponse::default();
-    if let Ok(redundancy) = services.node.leader_requests.redundancy().await {
-        response.copies = u32::try_from(redundancy.copies()).unwrap_or(u32::MAX);
-        response.voters = member_states::voters(&redundancy);
-    }
-    Ok(answer(services, &response))
 }
 
 /// Only those who may write keys learn the names and addresses of their other writers.

@@ -131,12 +131,8 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
     }
     let (connector, timeout) = (session.connector(), session.command_timeout());
     let timeout = timeout.max(survey::time_limit(connector));
-    let facts = session.block_on(async {
-        let mut surveyor = Surveyor::new(connector, Scope::Service, timeout);
-        // Earlier releases do not report a leftover --force-new-cluster.
-        surveyor.questions.settings = true;
-        surveyor.take_settled().await
-    });
+    let facts = session
+        .block_on(async { Surveyor::new(connector, Scope::Service, timeout).take_settled().await });
     let (verdict, notes) = (retcd_health::examine(&facts).verdict, all_notes(&facts));
     if let Some(cause) = verdict.objection(&facts) {
         return Err(unhealthy.with_note(notes).with_cause(Some(without_controls(&cause))));

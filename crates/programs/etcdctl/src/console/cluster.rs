@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
 use retcd_api::retcdpb::{
-    HealthResponse, MemberOverview, MemberState, OverviewRequest, OverviewResponse,
+    HealthResponse, MemberConditions, MemberOverview, OverviewRequest, OverviewResponse,
 };
 use retcd_client::Error;
 use retcd_health::is_same;
@@ -284,7 +284,7 @@ impl Cluster {
             None => "it has no client URL that etcdctl can use".to_owned(),
         };
         let mut overview = MemberOverview {
-            state: Some(MemberState { error, ..MemberState::default() }),
+            state: Some(MemberConditions { error, ..MemberConditions::default() }),
             ..Default::default()
         };
         if let Some((link, _)) = own {

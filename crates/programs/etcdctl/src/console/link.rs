@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use retcd_api::etcdserverpb::StatusResponse;
-use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
+use retcd_api::retcdpb::{MemberConditions, MemberOverview, OverviewRequest};
 use retcd_client::{Client, Consistency, Error};
 
 use crate::connector::Connector;
@@ -143,18 +143,10 @@ impl Link {
             status.db_size_quota =
                 self.seen.lock().from_metrics.as_ref().map_or(0, |it| it.db_size_quota);
         }
-        let known = Some(self.seen.lock().clone()).filter(|seen| {
-            !seen.reports && seen.current().is_some_and(|it| it.version == status.version)
-        });
-        let mut overview = MemberOverview::default();
-        overview.release = match known
-            .map(|seen| seen.release)
-            .filter(|release| !release.is_empty())
-        {
-            Some(release) => release,
-            None => overview::unreported_release(client, &status.version).await.unwrap_or_default(),
-        };
-        overview.state = Some(MemberState { status: Some(status), ..MemberState::default() });
+        let mut overview =
+            MemberOverview { release: format!("etcd {}", status.version), ..Default::default() };
+        overview.state =
+            Some(MemberConditions { status: Some(status), ..MemberConditions::default() });
         self.scraped.lock().report(request, &mut overview);
         Ok(overview)
     }

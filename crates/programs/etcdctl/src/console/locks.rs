@@ -2,8 +2,7 @@
 //!
 //! A claim is a key `NAME/LEASE-ID` that is attached to that lease. retcd finds the claims through
 //! its leases; on etcd the keys are scanned. The holder is the oldest key under `NAME/`, which need
-//! not be a claim. It is always read as a waiter reads it, because a scan may end before it, and
-//! earlier releases of retcd list only claims.
+//! not be a claim. After a scan it is read as a waiter reads it, because the scan may end before it.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +45,7 @@ pub(crate) async fn list(
 ) -> Result<LocksResponse, Error> {
     let found = match client.inspection().locks(request.clone()).await {
         Err(error) if is_unimplemented(&error) => scan_claims(client, &request, budget).await?,
-        found => found?,
+        listed => return listed,
     };
     let checked = stream::iter(found.locks).map(|lock| with_holder(client, lock));
     let (mut checked, mut locks, mut bytes) = (checked.buffered(PARALLEL_REQUESTS), Vec::new(), 0);
@@ -149,7 +148,6 @@ async fn with_holder(client: &Client, mut lock: Lock) -> Result<Lock, Error> {
     if lock.claims.first().is_none_or(|first| first.create_revision != oldest.create_revision) {
         lock.claims.retain(|claim| claim.create_revision > oldest.create_revision);
         lock.claims.iter_mut().for_each(|waiter| waiter.value.clear());
-        (lock.holder, lock.since) = (creation(client, &oldest).await?, None);
         lock.claims.insert(0, oldest);
     }
     Ok(lock)

@@ -1,13 +1,13 @@
 //! The overview of one member, whichever program it runs.
 //!
-//! A retcd member reports its own. For etcd and for older releases it is made here, from the status and a history of the metrics.
+//! A retcd member reports its own. For etcd it is made here, from the status and a history of the metrics.
 
 mod scraped;
 
 use std::time::SystemTime;
 
 use retcd_api::etcdserverpb::StatusResponse;
-use retcd_api::retcdpb::{HistoryRequest, MemberOverview, OverviewRequest};
+use retcd_api::retcdpb::{MemberOverview, OverviewRequest};
 use retcd_client::{Client, Code, Error};
 
 pub(crate) use self::scraped::Scraped;
@@ -48,21 +48,8 @@ pub(crate) async fn reported(
 
 /// The program and version of the member at a client's endpoint, such as "etcd 3.6.5". `None` if the member does not answer.
 pub(crate) async fn release(client: &Client, status: &StatusResponse) -> Option<String> {
-    match reported(client, &request(&["keys"])).await.ok()? {
-        Some(overview) => Some(overview.release),
-        None => unreported_release(client, &status.version).await,
-    }
-}
-
-/// As [`release`], for a member that reports no overview. Every release has the version of an etcd in its status.
-pub(crate) async fn unreported_release(client: &Client, version: &str) -> Option<String> {
-    let request =
-        HistoryRequest { key: "\0".into(), limit: 1, keys_only: true, ..Default::default() };
-    match client.inspection().history(request).await {
-        Err(error) if is_unimplemented(&error) => Some(format!("etcd {version}")),
-        Ok(_) | Err(Error::Rpc(_)) => Some(retcd_load::OLDER_RETCD.to_owned()),
-        Err(_) => None,
-    }
+    let overview = reported(client, &request(&["keys"])).await.ok()?;
+    Some(overview.map_or_else(|| format!("etcd {}", status.version), |it| it.release))
 }
 
 pub(crate) fn member_id(overview: &MemberOverview) -> Option<u64> {

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
 use retcd_api::etcdserverpb::{MemberListResponse, StatusResponse};
-use retcd_api::retcdpb::{ConditionsRequest, ConditionsResponse, MemberConditions, VoterState};
+use retcd_api::retcdpb::{ConditionsRequest, ConditionsResponse};
 use retcd_client::{Client, Consistency, Error, RpcError};
 use retcd_health::facts::{Missing, Observation, Observed};
 use retcd_health::metrics::Metrics;
@@ -18,6 +18,8 @@ use crate::{failure, http};
 
 /// How long a member waits for its peers at most. That covers a TLS handshake around the world.
 const PEER_TIMEOUT_MAX_MS: u32 = 3000;
+/// A learner names the other members only with their states, which its list does not need.
+const LIST_PEER_TIMEOUT_MS: u32 = 500;
 /// A member without a leader says so at once, on a connection that is already open.
 const LEADER_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -47,7 +49,7 @@ impl Reply {
     /// Asks the member for the states of the others.
     pub(super) async fn add_peers(&mut self, questions: Questions) {
         if let Some(client) = &self.client
-            && let Ok((view, _)) = view(client, Questions { peers: true, ..questions }).await
+            && let Ok(view) = view(client, Questions { peers: true, ..questions }).await
         {
             self.response.view = Ok(view);
         }
@@ -135,7 +137,7 @@ async fn ask_once(
         let (view, (metrics, vars)) =
             tokio::join!(view(&client, questions), pages(questions.metrics, questions.settings));
         let is_needed =
-            view.as_ref().map_or_else(|it| it.rpc().is_some(), |it| it.0.members.is_empty());
+            view.as_ref().map_or_else(|it| it.rpc().is_some(), |it| it.members.is_empty());
         let late = pages(is_needed && !questions.metrics, is_needed && !questions.settings).await;
         (
             view,
@@ -173,10 +175,8 @@ async fn ask_once(
     if matches!(seen.status, Err(Missing::Login | Missing::Permission)) {
         seen.has_leader = has_leader(&client, &seen).await;
     }
-    let voter_states = view.as_ref().map_or_default(|(_, states)| states.clone());
-    let view = view.map(|(view, _)| view).map_err(lack);
     Reply {
-        response: Response { seen, member_id, view, voter_states },
+        response: Response { seen, member_id, view: view.map_err(lack) },
         client: Some(client),
         status,
     }
@@ -218,43 +218,26 @@ async fn has_leader(client: &Client, seen: &Observation) -> Option<bool> {
     tokio::time::timeout(LEADER_PROBE_TIMEOUT, client.leader_lost()).await.ok().map(|()| false)
 }
 
-/// Both parts are empty for etcd. The second is from releases before 0.2.3 only.
-async fn view(
-    client: &Client,
-    questions: Questions,
-) -> Result<(ConditionsResponse, Vec<VoterState>), Error> {
-    let (inspection, mut request) = (client.inspection(), ConditionsRequest::default());
-    if questions.peers {
-        let timeout_ms = u32::try_from(questions.timeout.as_millis() * 3 / 4).unwrap_or(u32::MAX);
-        request.peer_timeout_ms = timeout_ms.min(PEER_TIMEOUT_MAX_MS);
+/// Empty for etcd.
+async fn view(client: &Client, questions: Questions) -> Result<ConditionsResponse, Error> {
+    let timeout_ms = u32::try_from(questions.timeout.as_millis() * 3 / 4).unwrap_or(u32::MAX);
+    let peer_timeout_ms = if questions.peers { timeout_ms.min(PEER_TIMEOUT_MAX_MS) } else { 0 };
+    match client.inspection().conditions(ConditionsRequest { peer_timeout_ms }).await {
+        Err(error) if is_unimplemented(&error) => Ok(ConditionsResponse::default()),
+        view => view,
     }
-    match inspection.conditions(request).await {
-        Err(error) if is_unimplemented(&error) => {}
-        view => return Ok((view?, Vec::new())),
-    }
-    let (members, kinds, redundancy) =
-        tokio::join!(inspection.members(), inspection.kinds(), inspection.redundancy());
-    let (mut view, kinds) = (ConditionsResponse::default(), kinds.unwrap_or_default());
-    (view.observers, view.arbiters) = (kinds.observers, kinds.arbiters);
-    for old in members.unwrap_or_default().members {
-        let state = MemberConditions {
-            member: old.member,
-            status: old.status,
-            error: old.error,
-            round_trips: old.round_trips,
-            ..Default::default()
-        };
-        view.members.push(state);
-    }
-    Ok((view, redundancy.unwrap_or_default().voters))
 }
 
 /// The member list as the endpoint of this client knows it, with the client URLs of shadows.
 pub(crate) async fn known_list(client: &Client) -> Option<MemberListResponse> {
     let list = match client.members(Consistency::Serializable).await {
         Err(Error::Rpc(RpcError::NotSupportedForLearner)) => {
-            let view = client.inspection().members().await.ok()?;
-            let members = view.members.into_iter().filter_map(|state| state.member).collect();
+            let request = ConditionsRequest { peer_timeout_ms: LIST_PEER_TIMEOUT_MS };
+            let view = client.inspection().conditions(request).await.ok()?;
+            let mut members: Vec<_> = view.members.into_iter().filter_map(|it| it.member).collect();
+            // A member that has just joined reports itself before it is in its own list.
+            members.retain(|member| !member.peer_ur_ls.is_empty());
+            members.sort_by_key(|member| member.id);
             MemberListResponse { header: view.header, members }
         }
         list => list.ok()?,

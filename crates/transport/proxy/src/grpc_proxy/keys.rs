@@ -218,8 +218,6 @@ fn is_read(rpc: Rpc) -> bool {
             | Rpc::Locks
             | Rpc::Search
             | Rpc::Decode
-            | Rpc::Members
-            | Rpc::Load
             | Rpc::Rules
     )
 }

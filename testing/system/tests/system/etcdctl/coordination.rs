@@ -7,8 +7,7 @@ use retcd_client::{Put, Txn};
 use retcd_testkit::fixture::{client, enable_auth, etcdctl};
 use retcd_testkit::wait::until_blocking;
 use retcd_testkit::{
-    Cluster, Console, Member, MemberPlan, Plan, TIMEOUT, Tool, last_release, real_etcd,
-    server_binary,
+    Cluster, Console, Member, MemberPlan, Plan, TIMEOUT, Tool, real_etcd, server_binary,
 };
 use serde_json::{Value, json};
 
@@ -92,12 +91,6 @@ fn retcd_shows_no_waiter_as_a_holder() {
 #[test]
 fn etcd_shows_no_waiter_as_a_holder() {
     let Some(dir) = real_etcd() else { return };
-    no_waiter_is_shown_as_a_holder(&dir.join("etcd"));
-}
-
-#[test]
-fn the_last_release_shows_no_waiter_as_a_holder() {
-    let Some(dir) = last_release() else { return };
     no_waiter_is_shown_as_a_holder(&dir.join("etcd"));
 }
 

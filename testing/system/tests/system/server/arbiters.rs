@@ -85,7 +85,8 @@ async fn the_last_copy_is_reported_and_cannot_be_removed() {
 
     cluster.start_again(1);
     let copies = async |it: &mut Cluster| {
-        client_of(it, ARBITER).inspection().redundancy().await.unwrap().copies == 2
+        let leader = it.leader().await;
+        http::get(&it.endpoint(leader), "/metrics").body.contains("\nretcd_data_copies 2\n")
     };
     cluster.until("a second copy", copies).await;
     assert_eq!(cluster.status(0).await.unwrap().errors, [""; 0]);

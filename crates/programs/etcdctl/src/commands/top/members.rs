@@ -263,9 +263,7 @@ impl State {
             overview = reported.ok().flatten().unwrap_or_default();
             if overview.release.is_empty() {
                 overview.release = match (metrics.and_then(Metrics::release), &reply.status) {
-                    (None, Ok(status)) => {
-                        overview::unreported_release(client, &status.version).await
-                    }
+                    (None, Ok(status)) if is_unreported => Some(format!("etcd {}", status.version)),
                     (release, _) => release,
                 }
                 .unwrap_or_default();

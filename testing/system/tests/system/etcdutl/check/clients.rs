@@ -152,7 +152,7 @@ fn the_flag_opens_only_the_member_list_the_status_and_renewals() {
     for route in ["cluster/member/list", "maintenance/status", "lease/keepalive"] {
         assert_eq!(call(&open, route, "{}", "expired.1").0, Outcome::Served);
     }
-    for name in ["members", "conditions", "health", "migration", "overview"] {
+    for name in ["conditions", "health", "migration", "overview"] {
         assert_eq!(call(&open, &format!("inspection/{name}"), "{}", "").0, Outcome::Denied);
     }
     let opened = worse(&outcomes(&open), &outcomes(&closed));

@@ -232,11 +232,14 @@ async fn until_members_see_each_other(cluster: &Cluster) {
     for slot in cluster.slots() {
         let root = client_of(cluster, slot).with_credentials("root", "root-password");
         let sees_all = async || {
-            let inspection = root.inspection();
-            let answers = tokio::try_join!(inspection.members(), inspection.redundancy());
-            let (view, redundancy) = answers.map_err(|error| error.to_string())?;
+            let request = retcd_api::retcdpb::ConditionsRequest { peer_timeout_ms: 2000 };
+            let view = root.inspection().conditions(request).await.map_err(|it| it.to_string())?;
             let has_all = view.members.iter().all(|member| member.status.is_some());
-            ensure(has_all && redundancy.copies == 2, &format!("{view:?} {redundancy:?}"))
+            let voters = view.members.iter().flat_map(|it| &it.report).flat_map(|it| &it.voters);
+            ensure(
+                has_all && voters.filter(|it| it.is_caught_up).count() == 3,
+                &format!("{view:?}"),
+            )
         };
         until(CLUSTER_TIMEOUT, sees_all).await;
     }

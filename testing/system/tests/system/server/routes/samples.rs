@@ -101,11 +101,8 @@ pub(super) fn requests(rpc: Rpc, context: &Context) -> Vec<(&'static str, Value)
         | Rpc::HealthCheck
         | Rpc::HealthList
         | Rpc::HealthWatch
-        | Rpc::Members
-        | Rpc::Load
         | Rpc::Rules
         | Rpc::Kinds
-        | Rpc::Redundancy
         | Rpc::Migration
         | Rpc::Limits
         | Rpc::JoinToken
