@@ -41,6 +41,11 @@ pub(crate) fn is_unanswered(error: &Error) -> bool {
     )
 }
 
+/// Whether the member lacks the method, as etcd lacks those of retcd.
+pub(crate) fn is_unimplemented(error: &Error) -> bool {
+    error.rpc().is_some_and(|error| error.code() == retcd_client::Code::Unimplemented)
+}
+
 /// Why no attempt has succeeded, for a call that has timed out.
 pub(crate) fn last_attempt(error: &Error) -> Option<&Interruption> {
     match error {

@@ -12,8 +12,9 @@ use retcd_health::metrics::Metrics;
 use crate::commands::{ROOT, limit, txn, watch};
 use crate::connector::Connector;
 use crate::console::{Cluster, Console};
-use crate::overview::{self, Scraped};
 use crate::security::Security;
+use crate::survey::etcd_load::Scraped;
+use crate::survey::overview;
 
 /// Whether the input is a transaction, the arguments of a watch, or a command line.
 pub fn input(input: &[u8]) -> bool {

@@ -10,7 +10,7 @@
 //!   connector.rs   clients for single endpoints
 //!   diagnosis/     why a cluster does not answer: the cause, the missing members
 //!   survey/        asks all members, for the crate `health`    doctor/        hashes, certificates, the report
-//!   console/       the server of `etcdctl console`           overview/      release and load of an etcd or retcd member
+//!   console/       the server of `etcdctl console`           lock_queues.rs  locks at an etcd or retcd member
 //!   security.rs    the TLS flags                             handshake.rs   TLS for HTTP requests
 //!   lease_session.rs  the session of `lock` and `elect`      job.rs         the processes that `lock` runs
 //!   input.rs       lines of stdin, with a line editor        arguments.rs   splitting them into arguments
@@ -46,11 +46,11 @@ mod input;
 mod interrupts;
 mod job;
 mod lease_session;
+mod lock_queues;
 mod log;
 mod long_call;
 #[cfg(test)]
 mod manual;
-mod overview;
 mod password;
 mod print;
 mod security;

@@ -16,12 +16,12 @@ use super::member_list::{Fallback, MemberList};
 use crate::diagnosis::{all_notes, cause, explain_by};
 use crate::failure::{self, last_attempt};
 use crate::log;
-use crate::overview;
 use crate::print::{
     EndpointStatus, Format, FromEndpoint, Health, Kinds, Reply, migration, status_columns,
     without_controls,
 };
 use crate::session::Session;
+use crate::survey::overview;
 use crate::survey::{self, Surveyor};
 use retcd_command_line::progress::Progress;
 use retcd_command_line::{Action, Command, Flag, Invocation};

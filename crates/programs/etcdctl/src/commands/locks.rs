@@ -11,7 +11,7 @@ use retcd_key_file::lease_text;
 
 use self::report::{Report, json_bytes, json_owner, or_unknown, ttl};
 use self::source::{Owner, Source, read_permitted};
-use crate::console::locks::{self, VALUE_BYTES, is_claim};
+use crate::lock_queues::{self, VALUE_BYTES, is_claim};
 use crate::print::{Format, printable};
 
 /// The most that `Inspection.Locks` returns.
@@ -61,7 +61,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 async fn read(source: &Source, prefix: &[u8]) -> Result<(Listing, Report), Error> {
     let (found, is_narrowed) = read_permitted(prefix, async |prefix, budget| {
         let request = LocksRequest { prefix: prefix.to_vec().into(), limit: LOCKS_MAX };
-        locks::list(&source.client, request, budget).await
+        lock_queues::list(&source.client, request, budget).await
     })
     .await?;
     let mut locks = found.locks;

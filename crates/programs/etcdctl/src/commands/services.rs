@@ -10,7 +10,7 @@ use retcd_go_format::json::{array, object};
 
 use super::locks::report::{self, Report, json_bytes, json_owner, or_unknown, ttl};
 use super::locks::source::{Owner, Source, read_permitted};
-use crate::console::locks::{Budget, RESULT_BYTES_MAX, detached, scan};
+use crate::lock_queues::{Budget, RESULT_BYTES_MAX, detached, scan};
 use crate::print::{Format, printable};
 
 pub(super) const COMMAND: Command = Command {

@@ -14,10 +14,10 @@ use retcd_http_server::grpc::MessageReader;
 
 use super::cluster::{Cluster, no_answer};
 use super::etcd_keys;
-use super::link::Link;
-use super::locks::{self, Budget};
 use crate::diagnosis::cause;
-use crate::overview::is_unimplemented;
+use crate::failure::is_unimplemented;
+use crate::lock_queues::{self, Budget};
+use crate::survey::link::Link;
 
 /// Metadata with the ID of the member that is to get a call.
 const TARGET: &str = "console-member";
@@ -194,7 +194,7 @@ async fn call(
 ) -> Result<Bytes, Error> {
     if method == "/retcdpb.Inspection/Locks" {
         let request = decode(request.clone()).map_err(Error::Rpc)?;
-        return Ok(encode(&locks::list(client, request, Budget::PAGE).await?));
+        return Ok(encode(&lock_queues::list(client, request, Budget::PAGE).await?));
     }
     let error = match client.call_encoded(method, request, false).await {
         Err(error) if is_unimplemented(&error) => error,

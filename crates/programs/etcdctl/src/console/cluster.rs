@@ -14,10 +14,10 @@ use retcd_client::Error;
 use retcd_health::is_same;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::link::{Link, POLL_INTERVAL, Seen};
 use crate::connector::Connector;
 use crate::diagnosis::{Denial, cause};
-use crate::overview;
+use crate::survey::link::{Link, POLL_INTERVAL, Seen};
+use crate::survey::overview;
 use crate::survey::{Surveyor, known_list, time_limit};
 
 pub(crate) struct Cluster {

@@ -173,6 +173,6 @@ pub(super) async fn history(
     Ok(response)
 }
 
-pub(super) fn limit(requested: i64, default: usize) -> usize {
+fn limit(requested: i64, default: usize) -> usize {
     usize::try_from(requested).ok().filter(|limit| *limit > 0).unwrap_or(default).min(10_000)
 }

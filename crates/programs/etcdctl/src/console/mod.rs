@@ -1,11 +1,10 @@
 //! The server behind `etcdctl console`: the console's pages on loopback, and their calls as etcdctl's user.
 //!
 //! ```text
-//!   browser ──► access.rs ──► calls.rs ──► cluster.rs ──► link.rs ──► members
+//!   browser ──► access.rs ──► calls.rs ──► cluster.rs ──► survey/link.rs ──► members
 //!               Host, Origin, allowed      chooses a      one endpoint
 //!               token         methods      member
-//!                                ├──► etcd_keys.rs   the Keys page from etcd's API
-//!                                └──► locks.rs       locks from a member of any kind
+//!                                └──► etcd_keys.rs   the Keys page from etcd's API
 //! ```
 //!
 //! Members are called over gRPC, so a certificate's common name is a user, and no member needs a console or a JSON gateway.
@@ -14,8 +13,6 @@ mod access;
 mod calls;
 mod cluster;
 mod etcd_keys;
-mod link;
-pub(crate) mod locks;
 mod overview_page;
 
 use std::io::Write;

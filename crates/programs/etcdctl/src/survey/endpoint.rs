@@ -13,7 +13,7 @@ use retcd_health::{Response, Settings};
 
 use crate::connector::Connector;
 use crate::diagnosis::{Denial, cause};
-use crate::overview::is_unimplemented;
+use crate::failure::is_unimplemented;
 use crate::{failure, http};
 
 /// How long a member waits for its peers at most. That covers a TLS handshake around the world.

@@ -2,6 +2,9 @@
 //! [`retcd_health`] judges. It needs no quorum, and every call has a timeout.
 
 pub(crate) mod endpoint;
+pub(crate) mod etcd_load;
+pub(crate) mod link;
+pub(crate) mod overview;
 
 use std::time::{Duration, Instant, SystemTime};
 

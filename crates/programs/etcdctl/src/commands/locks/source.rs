@@ -8,8 +8,8 @@ use retcd_api::mvccpb::KeyValue;
 use retcd_api::retcdpb::{HistoryRequest, OverviewRequest, Stamp};
 use retcd_client::{Client, Error, Get, RpcError};
 
-use crate::console::locks::{Budget, PARALLEL_REQUESTS, creation};
-use crate::overview::is_unimplemented;
+use crate::failure::is_unimplemented;
+use crate::lock_queues::{Budget, PARALLEL_REQUESTS, creation};
 use crate::session::Session;
 
 /// Without a prefix, a scan ends after so many keys.

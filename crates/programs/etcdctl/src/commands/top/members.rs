@@ -13,8 +13,9 @@ use retcd_health::{is_same, name};
 
 use crate::connector::Connector;
 use crate::diagnosis::{Denial, cause};
-use crate::overview::{self, Scraped};
 use crate::survey::endpoint::Reply;
+use crate::survey::etcd_load::Scraped;
+use crate::survey::overview;
 use crate::survey::{Survey, Surveyor};
 
 const SUMMARY: [&str; 7] = [

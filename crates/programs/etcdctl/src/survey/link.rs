@@ -11,58 +11,59 @@ use retcd_client::{Client, Consistency, Error};
 use crate::connector::Connector;
 use crate::diagnosis::Denial;
 use crate::http;
-use crate::overview::{self, Scraped};
+use crate::survey::etcd_load::Scraped;
+use crate::survey::overview;
 use crate::survey::time_limit;
 use retcd_health::metrics::{Metrics, Sample};
 
 /// Every second poll of an etcd member also scrapes its metrics.
-pub(super) const POLL_INTERVAL: Duration = retcd_load::INTERVAL.checked_div(2).expect("2 is not 0");
+pub(crate) const POLL_INTERVAL: Duration = retcd_load::INTERVAL.checked_div(2).expect("2 is not 0");
 /// Rates need two scrapes, so the second follows soon.
 const FIRST_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) struct Link {
-    pub(super) endpoint: String,
+pub(crate) struct Link {
+    pub(crate) endpoint: String,
     /// It has no time limit, and does not wait for its member to start.
-    pub(super) client: Client,
+    pub(crate) client: Client,
     connector: Connector,
-    pub(super) seen: Mutex<Seen>,
+    pub(crate) seen: Mutex<Seen>,
     scraped: Mutex<Scraped>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seen {
+pub(crate) struct Seen {
     /// The last status, also after a failure.
-    pub(super) status: Option<StatusResponse>,
+    pub(crate) status: Option<StatusResponse>,
     /// Why the last call has failed.
-    pub(super) error: Option<Error>,
-    pub(super) release: String,
+    pub(crate) error: Option<Error>,
+    pub(crate) release: String,
     /// Whether the member reports its own overview.
-    pub(super) reports: bool,
+    pub(crate) reports: bool,
     /// Stands in for what the status of an etcd member lacks.
     from_metrics: Option<StatusResponse>,
 }
 
 impl Seen {
     /// The last status, unless a call has failed since.
-    pub(super) fn current(&self) -> Option<&StatusResponse> {
+    pub(crate) fn current(&self) -> Option<&StatusResponse> {
         self.status.as_ref().filter(|_| self.error.is_none())
     }
 
-    pub(super) fn member_id(&self) -> Option<u64> {
+    pub(crate) fn member_id(&self) -> Option<u64> {
         Some(self.status.as_ref()?.header?.member_id)
     }
 
-    pub(super) fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.current().is_some_and(|status| Some(status.leader) == self.member_id())
     }
 
-    pub(super) fn is_retcd(&self) -> bool {
+    pub(crate) fn is_retcd(&self) -> bool {
         self.release.starts_with("retcd")
     }
 }
 
 impl Link {
-    pub(super) fn new(connector: &Connector, endpoint: &String) -> Result<Self, Error> {
+    pub(crate) fn new(connector: &Connector, endpoint: &String) -> Result<Self, Error> {
         Ok(Link {
             endpoint: endpoint.clone(),
             client: connector
@@ -75,12 +76,12 @@ impl Link {
     }
 
     /// The client for calls that a member answers at once.
-    pub(super) fn quick_client(&self) -> Client {
+    pub(crate) fn quick_client(&self) -> Client {
         self.client.with_timeout(time_limit(&self.connector))
     }
 
     /// Polls until it is dropped, so that no page waits for a member that hangs, and so that etcd members have a history.
-    pub(super) async fn follow(self: Arc<Self>) {
+    pub(crate) async fn follow(self: Arc<Self>) {
         let regular = [(true, POLL_INTERVAL), (false, POLL_INTERVAL)].into_iter().cycle();
         for (is_scraped, pause) in std::iter::once((true, FIRST_INTERVAL)).chain(regular) {
             if self.poll().await.is_err() {
@@ -92,13 +93,13 @@ impl Link {
         }
     }
 
-    pub(super) async fn poll(&self) -> Result<StatusResponse, Error> {
+    pub(crate) async fn poll(&self) -> Result<StatusResponse, Error> {
         let overview = self.overview(&overview::request(&["keys"])).await?;
         Ok(overview.state.and_then(|state| state.status).unwrap_or_default())
     }
 
     /// Asks the member, and notes its state. Its status has a header.
-    pub(super) async fn overview(
+    pub(crate) async fn overview(
         &self,
         request: &OverviewRequest,
     ) -> Result<MemberOverview, Error> {
@@ -152,7 +153,7 @@ impl Link {
     }
 
     /// The load of an etcd member that no longer answers. It has no current values.
-    pub(super) fn report_past(&self, request: &OverviewRequest, overview: &mut MemberOverview) {
+    pub(crate) fn report_past(&self, request: &OverviewRequest, overview: &mut MemberOverview) {
         if self.seen.lock().from_metrics.is_some() {
             self.scraped.lock().report(request, overview);
             overview.load_error.clear();

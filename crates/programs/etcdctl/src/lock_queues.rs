@@ -13,8 +13,7 @@ use retcd_api::retcdpb::{HistoryRequest, Lock, LocksRequest, LocksResponse, Stam
 use retcd_client::{Client, Error, Get};
 use retcd_key_file::lease_text;
 
-use super::etcd_keys::limit;
-use crate::overview::is_unimplemented;
+use crate::failure::is_unimplemented;
 
 /// At most this much of a value is kept, as in `Inspection.Locks`.
 pub(crate) const VALUE_BYTES: usize = 256;
@@ -34,7 +33,7 @@ pub(crate) struct Budget {
 impl Budget {
     pub(crate) const ALL: Budget = Budget { keys: usize::MAX, bytes: usize::MAX };
     /// A page repeats its scan every few seconds.
-    pub(super) const PAGE: Budget = Budget { keys: 10_000, bytes: 4 << 20 };
+    pub(crate) const PAGE: Budget = Budget { keys: 10_000, bytes: 4 << 20 };
 }
 
 /// Like `Inspection.Locks`. A scan that exceeds its budget sets `more`.
@@ -112,12 +111,13 @@ async fn scan_claims(
     request: &LocksRequest,
     budget: Budget,
 ) -> Result<LocksResponse, Error> {
+    let limit = if request.limit > 0 { request.limit.min(10_000) } else { 100 };
     let (mut queues, mut bytes) = (BTreeMap::<Vec<u8>, Vec<KeyValue>>::new(), 0);
     let is_complete = scan(client, &request.prefix, budget, |kv| {
         // A prefix that ends inside the lease ID covers only a part of the queue.
         let name = claimed_name(kv).filter(|name| request.prefix.len() <= name.len() + 1);
         let Some(name) = name else { return true };
-        let is_full = queues.len() == limit(request.limit, 100) && !queues.contains_key(name);
+        let is_full = usize::try_from(limit) == Ok(queues.len()) && !queues.contains_key(name);
         if is_full || bytes > RESULT_BYTES_MAX {
             return false;
         }

@@ -2,15 +2,13 @@
 //!
 //! A retcd member reports its own. For etcd it is made here, from the status and a history of the metrics.
 
-mod scraped;
-
 use std::time::SystemTime;
 
 use retcd_api::etcdserverpb::StatusResponse;
 use retcd_api::retcdpb::{MemberOverview, OverviewRequest};
-use retcd_client::{Client, Code, Error};
+use retcd_client::{Client, Error};
 
-pub(crate) use self::scraped::Scraped;
+use crate::failure::is_unimplemented;
 
 /// A request for the latest values of these curves at one member.
 pub(crate) fn request(curves: &[&str]) -> OverviewRequest {
@@ -54,8 +52,4 @@ pub(crate) async fn release(client: &Client, status: &StatusResponse) -> Option<
 
 pub(crate) fn member_id(overview: &MemberOverview) -> Option<u64> {
     Some(overview.state.as_ref()?.member.as_ref()?.id)
-}
-
-pub(crate) fn is_unimplemented(error: &Error) -> bool {
-    error.rpc().is_some_and(|error| error.code() == Code::Unimplemented)
 }
