@@ -7,6 +7,7 @@
 //!   usage.rs       … from a retcd member                           │
 //!   split.rs       … the prefix of a key                           │
 //!   screen.rs    the terminal: draws frames, reads keys            ┘
+//!   redraw_loop.rs  when a frame is drawn, and how long it waits
 //! ```
 //!
 //! Counters only grow, so rates are the difference of two samples. If stdout is not a terminal, the frames are printed
@@ -16,25 +17,17 @@ mod keys;
 pub(super) mod members;
 mod names;
 mod notes;
+mod redraw_loop;
 mod screen;
 mod split;
 mod usage;
 mod view;
 
-use std::time::Duration;
-
-use retcd_api::retcdpb::LimitUse;
-use tokio::time::{MissedTickBehavior, interval};
-
 use self::keys::Keys;
 use self::members::Members;
-use self::screen::{Input, Screen};
-use super::limit::hide_passwords;
-use crate::failure;
-use crate::interrupts::Interrupts;
+use self::redraw_loop::{INTERVAL, TIMEOUT_MAX};
 use crate::session::Session;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, EXTRA, Flag, Invocation};
+use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "[options]",
@@ -53,7 +46,7 @@ pub(super) const COMMAND: Command = Command {
            q or Ctrl-C quits, the space bar refreshes. If the output is not a terminal, frames are printed one after \
            the other. NO_COLOR turns colors off.",
     flags: &[
-        Flag::duration("interval", "2s", "refresh interval"),
+        INTERVAL,
         Flag::int("count", "frames to show (0 means until interrupted)"),
         Flag::int_of("depth", "2", "number of key segments in a prefix"),
         Flag::text("separator", "/", "separator between key segments"),
@@ -63,20 +56,12 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("top", EXTRA, Action::Run(run))
 };
 
-/// The shortest interval: a faster one would only load the members.
-const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// A member that does not answer within this time is shown as down, so that it does not delay the
-/// frame.
-const TIMEOUT_MAX: Duration = Duration::from_secs(2);
-/// A frame waits no longer for the limits, nor the first one for prefixes.
-const EXTRAS_TIMEOUT: Duration = Duration::from_millis(500);
-
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let flags = &invocation.flags;
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("top command does not accept any arguments"));
     }
-    let pause = flags.duration("interval").max(INTERVAL_MIN);
+    let pause = flags.duration(INTERVAL.name);
     let frames = u64::try_from(flags.int("count")).ok().filter(|count| *count > 0);
     let depth = usize::try_from(flags.int("depth")).unwrap_or(0).max(1);
     let separator = flags.text("separator").to_owned();
@@ -90,70 +75,6 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let mut members = Members::new(session.connector(), flags.bool("cluster"), timeout);
         let keys = (!flags.bool("no-keys"))
             .then(|| Keys::start(&session.connector().client, separator.into_bytes(), depth));
-        show(&mut members, session.client(), keys, pause, frames).await
+        redraw_loop::run(&mut members, session.client(), keys, pause, frames).await
     })
-}
-
-async fn show(
-    members: &mut Members,
-    mut client: retcd_client::Client,
-    mut keys: Option<Keys>,
-    pause: Duration,
-    frames: Option<u64>,
-) -> Result<(), Failure> {
-    let mut interrupts = Interrupts::listen()?;
-    let (mut screen, mut input) = Screen::open(frames.is_some());
-    let mut ticks = interval(pause);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut shown = 0;
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            () = interrupts.next() => return Ok(()),
-            pressed = input.next() => match pressed {
-                Input::Quit => return Ok(()),
-                Input::Refresh => ticks.reset(),
-            },
-        }
-        let poll = async {
-            let is_first = shown == 0;
-            let ((), limits) =
-                tokio::join!(members.poll(), extras(&client, keys.as_ref().filter(|_| is_first)));
-            let Some(replacement) = members.replacement_client() else { return limits };
-            client = replacement;
-            if let Some(keys) = &mut keys {
-                keys.restart(&client);
-            }
-            extras(&client, keys.as_ref().filter(|_| is_first)).await
-        };
-        let limits = tokio::select! {
-            limits = poll => limits,
-            () = interrupts.next() => return Ok(()),
-        };
-        if let Some(error) = members.permanent_error().filter(|_| shown == 0) {
-            return Err(failure::request(error));
-        }
-        let prefixes = keys.as_ref().map(Keys::take);
-        screen.show(&view::frame(members, &limits, prefixes.as_ref(), screen.size()))?;
-        shown += 1;
-        if frames == Some(shown) {
-            return Ok(());
-        }
-    }
-}
-
-/// Reads the limits, and waits for the first prefixes of `keys`. Takes at most [`EXTRAS_TIMEOUT`].
-async fn extras(client: &retcd_client::Client, keys: Option<&Keys>) -> Vec<LimitUse> {
-    let limits = tokio::time::timeout(EXTRAS_TIMEOUT, async {
-        // Members of etcd have none.
-        let mut limits = client.inspection().limits().await.unwrap_or_default().limits;
-        hide_passwords(client, &mut limits).await;
-        limits
-    });
-    let first_prefixes = tokio::time::timeout(EXTRAS_TIMEOUT, async {
-        if let Some(keys) = keys {
-            keys.first_result().await;
-        }
-    });
-    tokio::join!(limits, first_prefixes).0.unwrap_or_default()
 }
