@@ -56,12 +56,6 @@ impl Metrics {
         }
         Some(format!("etcd {}", self.active("etcd_server_version", "server_version").next()?))
     }
-
-    /// The kind of an observer or an arbiter.
-    pub fn member_kind(&self) -> Option<&'static str> {
-        let kind = self.active("retcd_member_kind", "kind").next()?;
-        ["observer", "arbiter"].into_iter().find(|known| *known == kind)
-    }
 }
 
 impl Sample {

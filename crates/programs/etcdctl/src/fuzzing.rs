@@ -43,7 +43,7 @@ pub fn scrapes<'a>(responses: impl Iterator<Item = &'a [u8]>) {
     let mut scraped = Scraped::default();
     for page in responses.filter_map(|response| crate::http::parse(response).ok()) {
         let metrics = Metrics::parse(&page.body);
-        let _ = (metrics.release(), metrics.member_kind());
+        let _ = metrics.release();
         scraped.record(Ok(&metrics));
     }
     scraped.report(&overview::request(&[]), &mut retcd_api::retcdpb::MemberOverview::default());

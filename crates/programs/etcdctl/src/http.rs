@@ -35,8 +35,18 @@ pub(crate) async fn get(
     path: &str,
     timeout: Duration,
 ) -> Result<Page, String> {
+    parse(&response(connector, endpoint, path, timeout).await?)
+}
+
+/// As [`get`], but returns the whole response, whatever its status.
+pub(crate) async fn response(
+    connector: &Connector,
+    endpoint: &str,
+    path: &str,
+    timeout: Duration,
+) -> Result<Vec<u8>, String> {
     match tokio::time::timeout(timeout, fetch(connector, endpoint, path)).await {
-        Ok(response) => parse(&response.map_err(|error| error.to_string())?),
+        Ok(response) => response.map_err(|error| error.to_string()),
         Err(_) => Err(RpcError::ContextDeadlineExceeded.message().to_owned()),
     }
 }

@@ -9,7 +9,7 @@
 //!   session.rs     flags, environment and context → client, printer, time limit
 //!   connector.rs   clients for single endpoints
 //!   diagnosis/     why a cluster does not answer: the cause, the missing members
-//!   survey/        asks all members, for the crate `health`    doctor/        hashes, certificates, the report
+//!   survey/        asks all members: facts and overviews       doctor/        hashes, certificates, the report
 //!   console/       the server of `etcdctl console`           lock_queues.rs  locks at an etcd or retcd member
 //!   security.rs    the TLS flags                             handshake.rs   TLS for HTTP requests
 //!   lease_session.rs  the session of `lock` and `elect`      job.rs         the processes that `lock` runs

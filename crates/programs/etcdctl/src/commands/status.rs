@@ -1,6 +1,6 @@
 //! `status`: the verdict and the members of a cluster, on one screen.
 //!
-//! It takes one sample of what `top` shows. `summary.rs` keeps what that sample proves, which is
+//! It takes one sample of the monitor. `summary.rs` keeps what that sample proves, which is
 //! the JSON output, and `text.rs` lays it out.
 
 mod summary;
@@ -9,16 +9,16 @@ mod text;
 use retcd_command_line::{Action, Command, EXTRA, Failure, Invocation, window};
 
 use self::summary::Summary;
-use super::top::members::Members;
 use crate::password::Prompt;
 use crate::print::{write_json, write_lines};
 use crate::session::Session;
+use crate::survey::monitor::Monitor;
 use crate::{doctor, survey};
 
 pub(super) const COMMAND: Command = Command {
     short: "Shows the cluster's verdict and members on one screen",
     long: "Shows the cluster's verdict and members on one screen.\n\n\
-           One endpoint is enough, and so is any user, unless older etcd members require root. Each member has its role, release, database size and share of the quota, and \
+           One endpoint is enough, and so is any user. Each member has its role, release, database size and share of the quota, and \
            the log entries that it has yet to apply. Revision, alarms, backup and problems follow. Unlike doctor, it does not \
            check hashes, space, compaction, clocks, certificates and versions. The output formats are simple and json.\n\n\
            The exit code is 0 without problems, 6 with warnings or an unknown verdict, 7 with a critical problem, and 2 if no \
@@ -39,23 +39,24 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     } else {
         survey::time_limit(session.connector())
     };
-    let mut members = session.block_on(async {
-        let mut members = Members::new(session.connector(), true, timeout);
-        members.poll().await;
-        if survey::needs_recheck(&members.facts) {
+    let (mut facts, states) = session.block_on(async {
+        let monitor = Monitor::new(session.connector(), true, timeout);
+        let request = survey::overview::request(&["keys"]);
+        let (mut survey, mut states) = monitor.sample(&request).await;
+        if survey::needs_recheck(&survey.facts) {
             tokio::time::sleep(survey::RECHECK_PAUSE).await;
-            members.poll().await;
+            (survey, states) = monitor.sample(&request).await;
         }
-        members
+        (survey.facts, states)
     });
-    members.facts.login_error = login_error.map(|error| error.message().into_owned());
+    facts.login_error = login_error.map(|error| error.message().into_owned());
 
-    let report = retcd_health::examine(&members.facts);
-    let summary = Summary::of(&members, &report, session.flags.text("context"));
+    let report = retcd_health::examine(&facts);
+    let summary = Summary::of(&facts, &states, &report, session.flags.text("context"));
     if is_json {
         write_json(&serde_json::json!(summary))?;
     } else {
         write_lines(&text::lines(&summary, window::size().0))?;
     }
-    doctor::outcome(&members.facts, summary.findings.first().map(|it| it.severity))
+    doctor::outcome(&facts, summary.findings.first().map(|it| it.severity))
 }

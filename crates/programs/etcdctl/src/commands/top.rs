@@ -1,7 +1,8 @@
 //! `top`: a live view of members and keys.
 //!
 //! ```text
-//!   members.rs   a row for each member of the survey               ┐
+//!   members.rs   a row for each state of the monitor               ┐
+//!   rates.rs       … its figures from the metrics                  │
 //!   notes.rs     alarms, errors, and why figures are missing       │
 //!   keys.rs      changes and sizes of prefixes                     ├→  view.rs  one frame of text
 //!   usage.rs       … from a retcd member                           │
@@ -10,13 +11,14 @@
 //!   redraw_loop.rs  when a frame is drawn, and how long it waits
 //! ```
 //!
-//! Counters only grow, so rates are the difference of two samples. If stdout is not a terminal, the frames are printed
-//! one after the other, without escape sequences.
+//! If stdout is not a terminal, the frames are printed one after the other, without escape
+//! sequences.
 
 mod keys;
-pub(super) mod members;
+mod members;
 mod names;
 mod notes;
+mod rates;
 mod redraw_loop;
 mod screen;
 mod split;
@@ -27,6 +29,7 @@ use self::keys::Keys;
 use self::members::Members;
 use self::redraw_loop::{INTERVAL, TIMEOUT_MAX};
 use crate::session::Session;
+use crate::survey::monitor::Monitor;
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 
 pub(super) const COMMAND: Command = Command {
@@ -72,7 +75,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     session.printer.simple_only()?;
     session.block_on(async {
         let timeout = session.command_timeout().min(TIMEOUT_MAX);
-        let mut members = Members::new(session.connector(), flags.bool("cluster"), timeout);
+        let mut members =
+            Members::new(Monitor::new(session.connector(), flags.bool("cluster"), timeout));
         let keys = (!flags.bool("no-keys"))
             .then(|| Keys::start(&session.connector().client, separator.into_bytes(), depth));
         redraw_loop::run(&mut members, session.client(), keys, pause, frames).await

@@ -18,6 +18,7 @@ use crate::diagnosis::cause;
 use crate::failure::is_unimplemented;
 use crate::lock_queues::{self, Budget};
 use crate::survey::link::Link;
+use crate::survey::monitor::is_leader;
 
 /// Metadata with the ID of the member that is to get a call.
 const TARGET: &str = "console-member";
@@ -107,12 +108,11 @@ impl retcd_gateway::Services for Calls {
         if method != WATCH {
             return Err(not_passed_on(method));
         }
-        let best =
-            self.cluster.ranked(false).into_iter().find(|(_, seen)| seen.current().is_some());
-        let (link, _) = best.ok_or_else(|| for_page(self.cluster.silence()))?;
+        let link = self.cluster.best().ok_or_else(|| self.cluster.silence());
+        let client = link.and_then(|it| it.client.clone()).map_err(for_page)?;
         Ok(Box::new(Watch::Opening(Box::pin(async move {
             let request = std::future::poll_fn(|context| requests.poll_next(context)).await;
-            link.client
+            client
                 .stream_encoded(WATCH, &request.unwrap_or_else(|| Ok(Bytes::new()))?)
                 .await
                 .map_err(for_page)
@@ -137,7 +137,9 @@ impl Calls {
         );
         if method.ends_with("/TransferLeadership") {
             // Only the leader serves etcd's form of this call.
-            if let Some((_, seen)) = links.iter().find(|(_, seen)| seen.is_leader()) {
+            if let Some((_, seen)) =
+                links.iter().find(|(_, seen)| seen.current().is_some_and(is_leader))
+            {
                 (method, target) = (MOVE_LEADER, Some(seen.member_id()));
             }
         }
@@ -152,8 +154,8 @@ impl Calls {
         }
         let mut last_error = None;
         for (link, seen) in links {
-            let client = self.client(&link, method, metadata);
-            let error = match call(&client, method, request, seen.is_retcd()).await {
+            let client = self.client(link.client.as_ref().map_err(Clone::clone)?, method, metadata);
+            let error = match call(&client, method, request, seen.is_retcd).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -172,11 +174,11 @@ impl Calls {
         Err(last_error.unwrap_or_else(|| self.cluster.silence()))
     }
 
-    fn client(&self, link: &Link, method: &str, metadata: &HeaderMap) -> Client {
+    fn client(&self, client: &Client, method: &str, metadata: &HeaderMap) -> Client {
         let is_long = ["/Defragment", "/Compact", "/Usage", "/Locks"]
             .iter()
             .any(|name| method.ends_with(name));
-        let client = link.client.with_timeout(if is_long {
+        let client = client.with_timeout(if is_long {
             LONG_TIMEOUT
         } else {
             self.cluster.command_timeout()

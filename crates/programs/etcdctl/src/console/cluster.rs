@@ -1,65 +1,52 @@
-//! The members of the cluster, with a link to each, and the overview of all of them.
+//! The cluster behind the console: which member is best for a call, and the monitor's results in
+//! the form of the pages' calls.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
-use retcd_api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
-use retcd_api::retcdpb::{
-    HealthResponse, MemberConditions, MemberOverview, OverviewRequest, OverviewResponse,
-};
+use retcd_api::etcdserverpb::StatusResponse;
+use retcd_api::retcdpb::{HealthResponse, OverviewRequest, OverviewResponse};
 use retcd_client::Error;
-use retcd_health::is_same;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::connector::Connector;
 use crate::diagnosis::{Denial, cause};
 use crate::survey::link::{Link, POLL_INTERVAL, Seen};
-use crate::survey::overview;
-use crate::survey::{Surveyor, known_list, time_limit};
+use crate::survey::monitor::{Monitor, State};
+use crate::survey::{known_list, overview};
 
 pub(crate) struct Cluster {
-    connector: Connector,
-    state: Mutex<State>,
-    /// With the start and the report of the last survey.
-    surveyor: tokio::sync::Mutex<(Surveyor, Instant, HealthResponse)>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The given endpoints, then the client URLs of other members, each with the task that polls it.
-    links: Vec<(Arc<Link>, AbortOnDropHandle<()>)>,
-    /// Endpoints that answer for another cluster are not used.
-    id: u64,
-    members: Vec<Member>,
+    /// It stays with the cluster that answers first. Endpoints of another cluster are not used.
+    monitor: Monitor,
+    /// The start and the report of the last survey.
+    health: tokio::sync::Mutex<(Instant, HealthResponse)>,
 }
 
 impl Cluster {
-    /// A cluster without links.
+    /// Must run in a tokio runtime.
     pub(crate) fn new(connector: &Connector) -> Self {
-        let surveyor = Surveyor::continuous(connector, time_limit(connector));
-        let surveyor = (surveyor, Instant::now(), HealthResponse::default()).into();
-        Cluster { connector: connector.clone(), state: Mutex::default(), surveyor }
+        let health = (Instant::now(), HealthResponse::default()).into();
+        Cluster { monitor: Monitor::polling(connector), health }
     }
 
-    /// Returns as soon as one endpoint answers. Must run in a tokio runtime.
+    /// Returns as soon as one endpoint answers.
     ///
     /// # Errors
     /// None answers. A refusal is preferred to a failed connection, since it says more.
     pub(crate) async fn connect(connector: &Connector) -> Result<Arc<Self>, Error> {
         let cluster = Arc::new(Cluster::new(connector));
         let mut polls = tokio::task::JoinSet::new();
-        for endpoint in &connector.config.endpoints {
-            let link = cluster.add_link(&mut cluster.state.lock(), endpoint)?;
+        for link in cluster.monitor.links.all() {
             polls.spawn(async move { link.poll().await });
         }
         let mut errors = Vec::new();
         while let Some(Ok(polled)) = polls.join_next().await {
             match polled {
                 Ok(status) => {
-                    cluster.state.lock().id = status.header.unwrap_or_default().cluster_id;
+                    cluster
+                        .monitor
+                        .set_list(status.header.unwrap_or_default().cluster_id, Vec::new());
                     cluster.read_members().await;
                     return Ok(cluster);
                 }
@@ -85,61 +72,37 @@ impl Cluster {
         }
     }
 
-    fn add_link(&self, state: &mut State, endpoint: &String) -> Result<Arc<Link>, Error> {
-        let link = Arc::new(Link::new(&self.connector, endpoint)?);
-        state
-            .links
-            .push((link.clone(), AbortOnDropHandle::new(tokio::spawn(link.clone().follow()))));
-        Ok(link)
-    }
-
     async fn read_members(&self) {
-        let Some((link, _)) =
-            self.ranked(false).into_iter().find(|(_, seen)| seen.current().is_some())
-        else {
-            return;
-        };
-        if let Some(list) = known_list(&link.quick_client()).await {
-            self.set_members(list);
+        let (id, _) = self.monitor.list();
+        if let Some(Ok(client)) = self.best().map(|link| link.quick_client())
+            && let Some(list) = known_list(&client).await
+            && list.header.is_some_and(|header| header.cluster_id == id)
+        {
+            self.monitor.set_list(id, list.members);
         }
     }
 
-    fn set_members(&self, list: MemberListResponse) {
-        let mut state = self.state.lock();
-        if list.header.is_none_or(|header| header.cluster_id != state.id) {
-            return;
-        }
-        let urls = || list.members.iter().flat_map(|member| &member.client_ur_ls);
-        let given = &self.connector.config.endpoints;
-        state.links.retain(|(link, _)| given.iter().chain(urls()).any(|url| *url == link.endpoint));
-        for url in urls().filter(|url| self.connector.may_call(url)) {
-            if !state.links.iter().any(|(link, _)| is_same(url, &link.endpoint)) {
-                // A member with a malformed URL is shown as its peers see it.
-                let _ = self.add_link(&mut state, url);
-            }
-        }
-        state.members = list.members;
+    /// The best link that answers.
+    pub(super) fn best(&self) -> Option<Arc<Link>> {
+        Some(self.ranked(false).into_iter().find(|(_, seen)| seen.current().is_some())?.0)
     }
 
     /// The links to this cluster, the best one for a call first. The order changes only with the members' state, so that a read
     /// follows a write to the same member. With `needs_retcd`, a retcd learner is better than an etcd voter.
     pub(super) fn ranked(&self, needs_retcd: bool) -> Vec<(Arc<Link>, Seen)> {
-        let state = self.state.lock();
-        let mut links: Vec<_> =
-            state.links.iter().map(|(link, _)| (link.clone(), link.seen.lock().clone())).collect();
+        let (id, members) = self.monitor.list();
+        let all = self.monitor.links.all();
+        let mut links: Vec<_> = all.iter().map(|it| (it.clone(), it.seen.lock().clone())).collect();
         links.retain(|(_, seen)| {
-            seen.status
-                .as_ref()
-                .is_none_or(|it| it.header.unwrap_or_default().cluster_id == state.id)
+            seen.status.as_ref().is_none_or(|it| it.header.unwrap_or_default().cluster_id == id)
         });
         links.sort_by_key(|(_, seen)| {
             let rank = seen.current().map(|status| {
-                let member =
-                    state.members.iter().find(|member| Some(member.id) == seen.member_id());
+                let member = members.iter().find(|member| Some(member.id) == seen.member_id());
                 // An arbiter has no client URLs.
                 let has_keys = member.is_some_and(|member| !member.client_ur_ls.is_empty());
-                let is_fit = !needs_retcd || seen.is_retcd();
-                (has_keys, status.leader != 0, is_fit, !status.is_learner, seen.is_retcd())
+                let is_fit = !needs_retcd || seen.is_retcd;
+                (has_keys, status.leader != 0, is_fit, !status.is_learner, seen.is_retcd)
             });
             std::cmp::Reverse(rank)
         });
@@ -148,25 +111,23 @@ impl Cluster {
 
     /// The settings of the global flags, with every known endpoint.
     pub(super) fn connector(&self) -> Connector {
-        let mut connector = self.connector.clone();
+        let mut connector = self.monitor.links.connector.clone();
         connector.config.endpoints =
-            self.state.lock().links.iter().map(|(link, _)| link.endpoint.clone()).collect();
+            self.monitor.links.all().iter().map(|it| it.endpoint.clone()).collect();
         connector
     }
 
     pub(super) fn command_timeout(&self) -> std::time::Duration {
-        self.connector.command_timeout
+        self.monitor.links.connector.command_timeout
     }
 
     /// Requests that wait for a running survey share the next one.
     pub(super) async fn health(&self) -> HealthResponse {
         let requested = Instant::now();
-        let (surveyor, started, last) = &mut *self.surveyor.lock().await;
+        let (started, last) = &mut *self.health.lock().await;
         if *started <= requested {
             let now = Instant::now();
-            // The given endpoints may have failed while no page was open.
-            surveyor.add_members(&self.state.lock().members);
-            let facts = surveyor.take().await.facts;
+            let facts = self.monitor.survey().await.facts;
             last.report_json = retcd_health::examine(&facts).to_json(&facts).to_string();
             *started = now;
         }
@@ -185,11 +146,11 @@ impl Cluster {
 
     /// Why no member answers.
     pub(super) fn silence(&self) -> Error {
-        let state = self.state.lock();
+        let (id, _) = self.monitor.list();
         let (mut refusal, mut causes) = (None, Vec::new());
-        for (link, _) in &state.links {
+        for link in self.monitor.links.all() {
             let seen = link.seen.lock();
-            if seen.current().and_then(|it| it.header).is_some_and(|it| it.cluster_id != state.id) {
+            if seen.current().and_then(|it| it.header).is_some_and(|it| it.cluster_id != id) {
                 let text = format!(
                     "{} belongs to another cluster, and no member of this one answers. If the cluster was rebuilt, start etcdctl console again.",
                     link.endpoint
@@ -202,103 +163,32 @@ impl Cluster {
         refusal.unwrap_or_else(|| Error::Rpc(no_answer(&causes.join("; "))))
     }
 
-    /// Asks every member directly. One that is not reached from here, such as an arbiter, is described by a peer.
     pub(super) async fn overview(
         &self,
         mut request: OverviewRequest,
     ) -> Result<OverviewResponse, Error> {
         let forwarded = overview::for_one_member(request.clone());
         request.time_ms = forwarded.time_ms;
-        let links = self.ranked(false);
-        let answering = links.iter().filter(|(_, seen)| seen.error.is_none());
-        let ((), answers) = tokio::join!(
-            self.read_members(),
-            join_all(answering.map(|(link, _)| link.overview(&forwarded)))
-        );
-        let mut direct = Vec::new();
-        let (cluster_id, listed) = {
-            let state = self.state.lock();
-            (state.id, state.members.clone())
-        };
-        for answer in answers {
-            match answer {
-                Ok(overview) => direct.extend(
-                    header_of(&overview)
-                        .filter(|it| it.cluster_id == cluster_id)
-                        .map(|it| (it, overview)),
-                ),
-                Err(error) if request.clients && Denial::of(&error).is_some() => return Err(error),
-                Err(_) => {}
-            }
+        let asked = self.ranked(false).into_iter().map(|(link, _)| Monitor::ask(link, &forwarded));
+        let ((), mut states) = tokio::join!(self.read_members(), join_all(asked));
+        let mut errors = states.iter().filter_map(|it| it.status.as_ref().err());
+        let is_denied =
+            |it: &&Error| request.clients && Denial::of(it) == Some(Denial::NoPermission);
+        if let Some(error) = errors.find(is_denied) {
+            return Err(error.clone());
         }
-        let Some(header) = direct.first().map(|(header, _)| *header) else {
-            return Err(self.silence());
-        };
-        let of = |id: u64| {
-            direct
-                .iter()
-                .find(|(header, _)| header.member_id == id)
-                .map(|(_, overview)| overview.clone())
-        };
-        let is_complete = listed.iter().all(|member| of(member.id).is_some());
-        let relayed = if is_complete { Vec::new() } else { self.relay(&forwarded).await };
-        let members = listed.into_iter().map(|member| {
-            let by_peer = || {
-                relayed
-                    .iter()
-                    .find(|it| overview::member_id(it) == Some(member.id) && !it.release.is_empty())
-                    .cloned()
-            };
-            let mut overview =
-                of(member.id).or_else(by_peer).unwrap_or_else(|| self.absent(&member, &forwarded));
-            overview.state.get_or_insert_default().member = Some(member);
-            overview
-        });
-        let mut response = retcd_load::combine(&request, members.collect());
-        response.header = Some(header);
-        Ok(response)
-    }
-
-    /// All members as a retcd member sees them.
-    async fn relay(&self, request: &OverviewRequest) -> Vec<MemberOverview> {
-        let reporting =
-            self.ranked(true).into_iter().find(|(_, seen)| seen.reports && seen.error.is_none());
-        let Some((link, _)) = reporting else { return Vec::new() };
-        let mut request = request.clone();
-        request.local = false;
-        let inspection = link.client.with_timeout(self.connector.command_timeout).inspection();
-        inspection.overview(request).await.unwrap_or_default().members
-    }
-
-    /// A member that has not answered.
-    fn absent(&self, member: &Member, request: &OverviewRequest) -> MemberOverview {
-        let links = self.ranked(false);
-        let own = links.iter().find(|(link, seen)| {
-            seen.member_id() == Some(member.id)
-                || member.client_ur_ls.iter().any(|url| is_same(url, &link.endpoint))
-        });
-        let error = match own {
-            Some((link, Seen { error: Some(error), .. })) => cause::at(&link.endpoint, error),
-            Some((link, _)) => format!("another member answers at {}", link.endpoint),
-            None if member.name.is_empty() => "it has not started yet".to_owned(),
-            None => "it has no client URL that etcdctl can use".to_owned(),
-        };
-        let mut overview = MemberOverview {
-            state: Some(MemberConditions { error, ..MemberConditions::default() }),
-            ..Default::default()
-        };
-        if let Some((link, _)) = own {
-            link.report_past(request, &mut overview);
-        }
-        overview
+        let (id, _) = self.monitor.list();
+        let header = states.iter().filter_map(State::header).find(|it| it.cluster_id == id);
+        let header = Some(header.ok_or_else(|| self.silence())?);
+        self.monitor.complete(&mut states, &forwarded, self.command_timeout()).await;
+        states.retain(|state| state.is_listed);
+        states.sort_by_key(|state| state.id);
+        let members = states.into_iter().map(|state| state.overview).collect();
+        Ok(OverviewResponse { header, ..retcd_load::combine(&request, members) })
     }
 }
 
 /// Pages try again after this error.
 pub(super) fn no_answer(cause: &str) -> RpcError {
     RpcError::other(Code::Unavailable, format!("No member answers: {cause}"))
-}
-
-fn header_of(overview: &MemberOverview) -> Option<ResponseHeader> {
-    overview.state.as_ref()?.status.as_ref()?.header
 }

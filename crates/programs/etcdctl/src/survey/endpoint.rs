@@ -1,6 +1,7 @@
 //! Asks one endpoint for its status, member list, conditions, metrics and settings.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use retcd_api::etcdserverpb::{MemberListResponse, StatusResponse};
@@ -11,6 +12,8 @@ use retcd_health::metrics::Metrics;
 use retcd_health::shadow_name::decode_list;
 use retcd_health::{Response, Settings};
 
+use super::etcd_status;
+use super::link::Link;
 use crate::connector::Connector;
 use crate::diagnosis::{Denial, cause};
 use crate::failure::is_unimplemented;
@@ -32,11 +35,13 @@ pub(crate) struct Questions {
     /// Without these, only members that report no conditions are asked for metrics and settings.
     pub(crate) metrics: bool,
     pub(crate) settings: bool,
+    /// Whether a status that etcd refuses to this user is [put together](etcd_status).
+    pub(crate) status_without_root: bool,
 }
 
 pub(crate) struct Reply {
     pub(crate) response: Response,
-    pub(crate) client: Option<Client>,
+    pub(crate) link: Arc<Link>,
     /// With the error as the client has returned it.
     pub(crate) status: Result<StatusResponse, Error>,
 }
@@ -48,8 +53,8 @@ impl Reply {
 
     /// Asks the member for the states of the others.
     pub(super) async fn add_peers(&mut self, questions: Questions) {
-        if let Some(client) = &self.client
-            && let Ok(view) = view(client, Questions { peers: true, ..questions }).await
+        if let Ok(client) = self.link.quick_client()
+            && let Ok(view) = view(&client, Questions { peers: true, ..questions }).await
         {
             self.response.view = Ok(view);
         }
@@ -79,42 +84,40 @@ pub(crate) fn missing(endpoint: &str, error: &Error) -> Missing {
 
 /// `on_list` gets the member list as soon as it is known.
 pub(super) async fn ask(
-    connector: &Connector,
-    endpoint: &str,
-    client: Result<Client, Error>,
+    link: Arc<Link>,
     questions: Questions,
     on_list: impl Fn(MemberListResponse),
 ) -> Reply {
-    let reply = ask_once(connector, endpoint, client, questions, &on_list).await;
+    let client = match link.quick_client() {
+        Ok(client) => client,
+        Err(error) => {
+            let response = Response::missing(&link.endpoint, &missing(&link.endpoint, &error));
+            return Reply { response, link, status: Err(error) };
+        }
+    };
+    let reply = ask_once(&link, &client, questions, &on_list).await;
     // A member that has left the cluster waits for the entry that created a simple token.
     if questions.settings
         && reply.status.as_ref().is_err_and(failure::is_unanswered)
-        && let Some(client) = reply.client.as_ref().filter(|client| client.has_connected())
-        && let Some((name, password)) = &connector.login
+        && client.has_connected()
+        && let Some((name, password)) = &link.connector.login
     {
         let client = client.with_credentials(name, password);
         if client.log_in_now().await.is_ok() {
-            return ask_once(connector, endpoint, Ok(client), questions, &on_list).await;
+            return ask_once(&link, &client, questions, &on_list).await;
         }
     }
     reply
 }
 
 async fn ask_once(
-    connector: &Connector,
-    endpoint: &str,
-    client: Result<Client, Error>,
+    link: &Arc<Link>,
+    client: &Client,
     questions: Questions,
     on_list: &impl Fn(MemberListResponse),
 ) -> Reply {
+    let (connector, endpoint) = (&link.connector, link.endpoint.as_str());
     let lack = |error: Error| missing(endpoint, &error);
-    let client = match client {
-        Ok(client) => client,
-        Err(error) => {
-            let response = Response::missing(endpoint, &missing(endpoint, &error));
-            return Reply { response, client: None, status: Err(error) };
-        }
-    };
     let page = |path, is_wanted: bool| async move {
         if !is_wanted {
             return Err(Missing::because("only doctor checks this"));
@@ -135,7 +138,7 @@ async fn ask_once(
             tokio::join!(page("/metrics", metrics), page("/debug/vars", vars))
         };
         let (view, (metrics, vars)) =
-            tokio::join!(view(&client, questions), pages(questions.metrics, questions.settings));
+            tokio::join!(view(client, questions), pages(questions.metrics, questions.settings));
         let is_needed =
             view.as_ref().map_or_else(|it| it.rpc().is_some(), |it| it.members.is_empty());
         let late = pages(is_needed && !questions.metrics, is_needed && !questions.settings).await;
@@ -145,9 +148,9 @@ async fn ask_once(
             if questions.settings { vars } else { late.1 },
         )
     };
-    let ((status, read), local_list, (view, metrics, vars)) = tokio::join!(
+    let ((mut status, read), local_list, (view, metrics, vars)) = tokio::join!(
         status_and_read,
-        async { known_list(&client).await.inspect(|list| on_list(list.clone())) },
+        async { known_list(client).await.inspect(|list| on_list(list.clone())) },
         view_and_pages,
     );
     let serves_reads = match &read {
@@ -172,12 +175,20 @@ async fn ask_once(
         }),
     };
     let member_id = identify(&mut seen);
+    if questions.status_without_root
+        && seen.status == Err(Missing::Permission)
+        && let (Ok(metrics), Ok(list)) = (&seen.metrics, &seen.list)
+        && let Some(found) =
+            link.status_without_root(etcd_status::of_metrics(metrics), list.header).await
+    {
+        (seen.status, status) = (Ok(found.clone()), Ok(found));
+    }
     if matches!(seen.status, Err(Missing::Login | Missing::Permission)) {
-        seen.has_leader = has_leader(&client, &seen).await;
+        seen.has_leader = has_leader(client, &seen).await;
     }
     Reply {
         response: Response { seen, member_id, view: view.map_err(lack) },
-        client: Some(client),
+        link: link.clone(),
         status,
     }
 }
@@ -192,9 +203,7 @@ fn of_member(endpoint: &str, status: StatusResponse) -> Observed<StatusResponse>
 
 /// Returns the ID of the member that has answered, and drops HTTP responses that are not its own.
 fn identify(seen: &mut Observation) -> Option<u64> {
-    let id_in_metrics = seen.metrics.as_ref().ok().and_then(|metrics| {
-        u64::from_str_radix(metrics.active("etcd_server_id", "server_id").next()?, 16).ok()
-    });
+    let id_in_metrics = seen.metrics.as_ref().ok().and_then(etcd_status::member_id);
     let id_in_list = seen.list.as_ref().ok().and_then(|list| Some(list.header?.member_id));
     let member_id = match &seen.status {
         Ok(status) => status.header.map(|header| header.member_id),

@@ -1,21 +1,32 @@
 //! The survey: asks every member at once, and merges the responses into the facts that
 //! [`retcd_health`] judges. It needs no quorum, and every call has a timeout.
+//!
+//! ```text
+//!   link.rs       a client for each endpoint      monitor.rs      the overviews of all members
+//!   endpoint.rs   the questions to one endpoint   overview.rs     the overview of a retcd member
+//!   etcd_load.rs  an etcd member's load history   etcd_status.rs  its status without root
+//! ```
 
 pub(crate) mod endpoint;
 pub(crate) mod etcd_load;
+pub(crate) mod etcd_status;
 pub(crate) mod link;
+pub(crate) mod monitor;
 pub(crate) mod overview;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use retcd_api::etcdserverpb::Member;
-use retcd_client::{Client, Error};
+use retcd_api::etcdserverpb::StatusResponse;
 use retcd_health::facts::{Facts, Liveness, Request, Scope};
 use retcd_health::{Response, examine, is_same, merge};
 use tokio::task::JoinSet;
 
 pub(crate) use self::endpoint::known_list;
 use self::endpoint::{Questions, Reply};
+use self::etcd_status::UNNAMED_LEADER;
+use self::link::Links;
 use crate::connector::Connector;
 
 /// A healthy member gets this long, however short the timeouts of the command are.
@@ -25,13 +36,11 @@ pub(crate) const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps its connections and the members' URLs between surveys.
 pub(crate) struct Surveyor {
-    connector: Connector,
+    links: Arc<Links>,
     pub(crate) request: Request,
-    pub(crate) questions: Questions,
+    questions: Questions,
     /// Whether members are asked that are not among the given endpoints.
-    pub(crate) follows_list: bool,
-    /// The given endpoints, then the client URLs of the other members.
-    clients: Vec<(String, Result<Client, Error>)>,
+    follows_list: bool,
     /// Past surveys that are at least [`RECHECK_PAUSE`] apart, the newer one with its time.
     older: Option<Facts>,
     newer: Option<(Instant, Facts)>,
@@ -61,15 +70,23 @@ pub(crate) fn needs_recheck(facts: &Facts) -> bool {
 
 impl Surveyor {
     pub(crate) fn new(connector: &Connector, scope: Scope, timeout: Duration) -> Self {
+        Surveyor::of(Links::new(connector, timeout, false), scope)
+    }
+
+    fn of(links: Arc<Links>, scope: Scope) -> Self {
+        let (connector, timeout, is_full) =
+            (&links.connector, links.timeout, scope != Scope::Service);
         let (endpoints, shell) = (connector.config.endpoints.clone(), connector.shell.clone());
-        let is_full = scope != Scope::Service;
-        let clients =
-            endpoints.iter().map(|it| (it.clone(), endpoint::client(connector, it, timeout)));
         Surveyor {
-            connector: connector.clone(),
-            clients: clients.collect(),
+            links,
             request: Request { scope, endpoints, shell, ..Request::default() },
-            questions: Questions { timeout, peers: true, metrics: is_full, settings: is_full },
+            questions: Questions {
+                timeout,
+                peers: true,
+                metrics: is_full,
+                settings: is_full,
+                status_without_root: false,
+            },
             follows_list: true,
             older: None,
             newer: None,
@@ -78,10 +95,10 @@ impl Surveyor {
 
     /// For a survey every few seconds. Members report their open streams, and do not each connect
     /// to all others.
-    pub(crate) fn continuous(connector: &Connector, timeout: Duration) -> Self {
-        let mut surveyor = Surveyor::new(connector, Scope::Service, timeout);
-        surveyor.questions.peers = false;
-        surveyor
+    fn continuous(links: Arc<Links>, follows_list: bool) -> Self {
+        let surveyor = Surveyor::of(links, Scope::Service);
+        let questions = Questions { peers: false, status_without_root: true, ..surveyor.questions };
+        Surveyor { questions, follows_list, ..surveyor }
     }
 
     /// Takes a second survey if the first [needs one](needs_recheck).
@@ -89,6 +106,9 @@ impl Surveyor {
         let facts = self.take().await.facts;
         if !needs_recheck(&facts) {
             return facts;
+        }
+        if let Some(list) = &facts.list {
+            self.links.follow(&list.members);
         }
         tokio::time::sleep(RECHECK_PAUSE).await;
         self.take().await.facts
@@ -99,6 +119,7 @@ impl Surveyor {
             self.older = Some(facts);
         }
         let mut replies = self.ask_all().await;
+        name_leaders(&mut replies);
         let mut facts = self.merge(&replies);
         let is_incomplete = facts.members.iter().any(|it| it.status().is_none());
         let relays = facts.members.iter().filter(|it| it.is_retcd && !it.seen.endpoint.is_empty());
@@ -112,10 +133,7 @@ impl Surveyor {
             facts = self.merge(&replies);
         }
         if let Some(list) = &facts.list {
-            let urls = list.members.iter().flat_map(|member| &member.client_ur_ls);
-            let current = urls.chain(&self.request.endpoints);
-            self.clients.retain(|(endpoint, _)| current.clone().any(|url| url == endpoint));
-            replies.retain(|reply| current.clone().any(|url| url == reply.endpoint()));
+            replies.retain(|reply| self.links.belongs(&reply.link, &list.members));
             self.newer.get_or_insert_with(|| (Instant::now(), facts.clone()));
         }
         Survey { replies, facts }
@@ -128,34 +146,31 @@ impl Surveyor {
     }
 
     /// Asks each member as soon as a list names it, so that an endpoint that hangs delays no other.
-    async fn ask_all(&mut self) -> Vec<Reply> {
+    async fn ask_all(&self) -> Vec<Reply> {
         let (mut asked, mut replies) = (JoinSet::new(), Vec::new());
         // Each task sends two lists at most.
         let (sender, mut lists) = tokio::sync::mpsc::unbounded_channel();
         let mut clusters = Vec::from_iter(self.older.as_ref().and_then(|it| it.cluster_id));
-        let mut next = 0;
+        let mut links = Vec::new();
         loop {
-            for (position, (endpoint, client)) in
-                self.clients.iter().cloned().enumerate().skip(next)
-            {
-                let (connector, questions, sender) =
-                    (self.connector.clone(), self.questions, sender.clone());
+            for link in self.links.all() {
+                if links.iter().any(|it| Arc::ptr_eq(it, &link)) {
+                    continue;
+                }
+                let (position, questions, sender) = (links.len(), self.questions, sender.clone());
+                links.push(link.clone());
                 let on_list = move |list| drop(sender.send((position, list)));
-                asked.spawn(async move {
-                    (
-                        position,
-                        endpoint::ask(&connector, &endpoint, client, questions, on_list).await,
-                    )
-                });
+                asked.spawn(
+                    async move { (position, endpoint::ask(link, questions, on_list).await) },
+                );
             }
-            next = self.clients.len();
             tokio::select! {
                 biased;
                 Some((position, list)) = lists.recv() => {
                     let cluster = list.header.unwrap_or_default().cluster_id;
                     clusters.extend((position < self.request.endpoints.len()).then_some(cluster));
                     if self.follows_list && clusters.contains(&cluster) {
-                        self.add_members(&list.members);
+                        self.links.add(&list.members);
                     }
                 }
                 reply = asked.join_next() => match reply {
@@ -167,15 +182,20 @@ impl Surveyor {
         replies.sort_by_key(|(position, _)| *position);
         replies.into_iter().map(|(_, reply)| reply).collect()
     }
+}
 
-    pub(crate) fn add_members(&mut self, members: &[Member]) {
-        for url in members.iter().flat_map(|member| &member.client_ur_ls) {
-            let is_known = self.clients.iter().any(|(endpoint, _)| is_same(url, endpoint));
-            if !is_known && self.connector.may_call(url) {
-                let client = endpoint::client(&self.connector, url, self.questions.timeout);
-                self.clients.push((url.clone(), client));
-            }
-        }
+/// A term has one leader, so a status that does not name it takes it from another of the same term.
+fn name_leaders(replies: &mut [Reply]) {
+    let term = |it: &StatusResponse| (it.header.map(|header| header.cluster_id), it.raft_term);
+    let named = replies
+        .iter()
+        .flat_map(|it| &it.status)
+        .filter(|it| ![0, UNNAMED_LEADER].contains(&it.leader));
+    let leaders: BTreeMap<_, _> = named.map(|it| (term(it), it.leader)).collect();
+    let all =
+        replies.iter_mut().flat_map(|it| it.status.iter_mut().chain(&mut it.response.seen.status));
+    for status in all.filter(|it| it.leader == UNNAMED_LEADER) {
+        status.leader = leaders.get(&term(status)).copied().unwrap_or(UNNAMED_LEADER);
     }
 }
 

@@ -1,6 +1,4 @@
-//! The overview of one member, whichever program it runs.
-//!
-//! A retcd member reports its own. For etcd it is made here, from the status and a history of the metrics.
+//! The calls of `Inspection.Overview` at a single member.
 
 use std::time::SystemTime;
 
@@ -27,8 +25,8 @@ pub(crate) fn for_one_member(mut request: OverviewRequest) -> OverviewRequest {
     request
 }
 
-/// The overview that the member at a client's endpoint reports. `None` if it does not know the request.
-pub(crate) async fn reported(
+/// The overview that the member at a client's endpoint reports. `None` for etcd.
+pub(super) async fn reported(
     client: &Client,
     request: &OverviewRequest,
 ) -> Result<Option<MemberOverview>, Error> {
@@ -47,9 +45,13 @@ pub(crate) async fn reported(
 /// The program and version of the member at a client's endpoint, such as "etcd 3.6.5". `None` if the member does not answer.
 pub(crate) async fn release(client: &Client, status: &StatusResponse) -> Option<String> {
     let overview = reported(client, &request(&["keys"])).await.ok()?;
-    Some(overview.map_or_else(|| format!("etcd {}", status.version), |it| it.release))
+    Some(overview.map_or_else(|| etcd_release(status), |it| it.release))
 }
 
-pub(crate) fn member_id(overview: &MemberOverview) -> Option<u64> {
-    Some(overview.state.as_ref()?.member.as_ref()?.id)
+pub(super) fn etcd_release(status: &StatusResponse) -> String {
+    format!("etcd {}", status.version)
+}
+
+pub(super) fn status(overview: &MemberOverview) -> StatusResponse {
+    overview.state.as_ref().and_then(|state| state.status.clone()).unwrap_or_default()
 }

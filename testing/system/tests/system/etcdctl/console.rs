@@ -1,7 +1,7 @@
 //! `console`: who gets in, which members it reaches, and what it shows of etcd and retcd.
 
 use std::fmt::Debug;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use retcd_api::RETCD_VERSION;
@@ -175,6 +175,12 @@ async fn one_endpoint_reaches_all_members_and_may_hang_or_die() {
     let clients =
         until(|| console.call("inspection/overview", &json!({"clients": true})), |_| true);
     assert!(!clients["clients"].to_string().contains("Overview"), "{clients}");
+    // Once its peers have closed their streams to it, none does.
+    let took = || {
+        let start = Instant::now();
+        overview(&console).map(|_| start.elapsed())
+    };
+    until(took, |it| *it < Duration::from_millis(500));
     cluster.kill(0);
     until(|| console.call("kv/txn", &write), |it| it["succeeded"] == true);
     until(

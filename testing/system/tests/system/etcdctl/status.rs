@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use retcd_testkit::fixture::{enable_auth, etcdctl, etcdctl_of};
-use retcd_testkit::{Cluster, Member, MemberPlan, Plan, Port, Tool, real_etcd, server_binary};
+use retcd_testkit::{
+    Cluster, Member, MemberPlan, Plan, Port, Tool, previous_etcd, real_etcd, server_binary,
+};
 use serde_json::{Value, json};
 
 use crate::etcdctl::printed::Printed;
@@ -82,6 +84,33 @@ fn any_user_is_enough_and_no_login_proves_nothing() {
             assert_eq!(printed.code, 6);
         }
     }
+}
+
+#[tokio::test]
+async fn etcd_3_6_needs_no_root_even_for_an_alarm_from_before_a_restart() {
+    let Some(etcd) = previous_etcd().map(|dir| dir.join("etcd")) else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 3])).await;
+    let leader = cluster.leader().await;
+    let (root, narrow) = enable_auth(&etcdctl_of(&cluster, cluster.others(&[leader])[0]));
+    Printed::until(&narrow, "endpoint status", |it| it.stderr.contains("permission denied"));
+    root.expect(&["put", "a", "1"]);
+    let parts =
+        ["healthy. The cluster survives", " leader ", " etcd 3.6.", "Revision 2. No alarms.\n"];
+    assert_eq!(shows(&narrow, &parts).stdout.matches(" follower ").count(), 2);
+    Printed::until(&narrow, "top --count=1 --no-keys", |it| {
+        it.stdout.contains(", leader m") && !it.stdout.contains("denied")
+    });
+
+    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
+    let request = AlarmRequest { action, member_id: cluster.id(0), alarm };
+    MaintenanceClient::new(cluster.channel(leader)).alarm(request).await.unwrap();
+    for slot in cluster.slots() {
+        cluster.stop(slot).await;
+    }
+    for slot in cluster.slots() {
+        cluster.start_again(slot);
+    }
+    assert_eq!(shows(&narrow, &["critical. ", "Alarms: NOSPACE."]).code, 7);
 }
 
 #[test]

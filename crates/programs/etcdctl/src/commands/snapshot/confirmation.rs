@@ -77,7 +77,7 @@ async fn current_status(survey: &Survey) -> Option<StatusResponse> {
             |it: &MemberFacts| it.seen.endpoint == reply.endpoint() && it.serves_reads();
         reply.status.as_ref().is_ok_and(is_reliable) && survey.facts.members.iter().any(is_member)
     })?;
-    reply.client.as_ref()?.status().await.ok()
+    reply.link.quick_client().ok()?.status().await.ok()
 }
 
 #[cfg(test)]

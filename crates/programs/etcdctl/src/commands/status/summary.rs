@@ -5,7 +5,7 @@ use retcd_health::facts::{Facts, Kind, Liveness, MemberFacts};
 use retcd_health::{Report, Severity, Verdict};
 use serde::Serialize;
 
-use crate::commands::top::members::Members;
+use crate::survey::monitor::{State, behind};
 
 #[derive(Serialize)]
 pub(super) struct Summary<'a> {
@@ -51,24 +51,32 @@ pub(super) struct Finding<'a> {
 }
 
 impl<'a> Summary<'a> {
-    pub(super) fn of(members: &'a Members, report: &'a Report, context: &'a str) -> Self {
-        let facts = &members.facts;
+    pub(super) fn of(
+        facts: &'a Facts,
+        states: &'a [State],
+        report: &'a Report,
+        context: &'a str,
+    ) -> Self {
         let serving = facts.members.iter().filter(|it| it.serves_reads());
         Summary {
             context: Some(context).filter(|name| !name.is_empty()),
             cluster_id: facts.cluster_id.map(|id| format!("{id:x}")),
             verdict: &report.verdict,
-            members: facts.members.iter().map(|it| member(members, it)).collect(),
+            members: facts
+                .members
+                .iter()
+                .map(|it| member(it, states, facts.has_quorum()))
+                .collect(),
             revision: serving.map(|it| it.current_revision).max().filter(|it| *it > 0),
             alarms: alarms(facts, report),
-            backup: backup(members),
+            backup: backup(facts, states),
             findings: findings(report),
         }
     }
 }
 
-fn member<'a>(members: &'a Members, facts: &'a MemberFacts) -> Member<'a> {
-    let state = members.states.iter().find(|state| state.id == Some(facts.id()));
+fn member<'a>(facts: &'a MemberFacts, states: &'a [State], has_quorum: bool) -> Member<'a> {
+    let state = states.iter().filter(|it| it.id == Some(facts.id())).min_by_key(|it| !it.is_listed);
     let status = facts.status();
     let role = match (status, facts.liveness) {
         (Some(status), _) if status.leader == facts.id() => "leader",
@@ -80,7 +88,7 @@ fn member<'a>(members: &'a Members, facts: &'a MemberFacts) -> Member<'a> {
     };
     // Without a leader, the end of the cluster's log is unknown.
     let compared = state.and_then(|state| state.status.as_ref().ok());
-    let compared = compared.filter(|_| status.is_some() && members.facts.has_quorum());
+    let compared = compared.filter(|_| status.is_some() && has_quorum);
     let mut endpoints = [&facts.seen.endpoint].into_iter().chain(&facts.member.client_ur_ls);
     Member {
         id: format!("{:x}", facts.id()),
@@ -89,7 +97,7 @@ fn member<'a>(members: &'a Members, facts: &'a MemberFacts) -> Member<'a> {
         release: state.map(|it| it.overview.release.as_str()).filter(|it| !it.is_empty()),
         db_size: status.map(|it| it.db_size),
         db_size_quota: status.map(|it| it.db_size_quota).filter(|quota| *quota > 0),
-        behind: compared.map(|status| members.behind(status)),
+        behind: compared.map(|status| behind(states, status)),
         endpoint: endpoints.find(|it| !it.is_empty()).map(String::as_str),
     }
 }
@@ -117,9 +125,9 @@ fn alarms(facts: &Facts, report: &Report) -> Option<Vec<&'static str>> {
     (!is_skipped).then(|| active.collect())
 }
 
-fn backup(members: &Members) -> Option<Backup> {
-    let foreign = &members.facts.foreign_endpoints;
-    let own = members.states.iter().filter(|it| foreign.iter().all(|(url, _)| *url != it.endpoint));
+fn backup(facts: &Facts, states: &[State]) -> Option<Backup> {
+    let foreign = &facts.foreign_endpoints;
+    let own = states.iter().filter(|it| foreign.iter().all(|(url, _)| url != it.endpoint()));
     let states: Vec<_> = own.filter_map(|it| it.overview.backup.as_ref()).collect();
     (!states.is_empty()).then(|| Backup {
         lag_seconds: states.iter().find(|it| it.is_writing).map(|it| it.lag_seconds),

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use retcd_health::condition::{Code, ConditionSeverity, is_alarm};
 use retcd_health::{Level, examine, notes};
 
-use super::members::{Members, State};
+use super::members::Members;
 use crate::print::color::Style;
+use crate::survey::monitor::State;
 
 const STATUS_PERMISSION: &str = "this user may not read the status of members, which etcd may show only to root; pass another --user";
 
@@ -32,12 +33,14 @@ pub(super) fn of(members: &Members) -> Vec<Note> {
     };
 
     let answering = members.states.iter().filter(|state| state.answers());
-    let unread = answering.filter_map(|state| Some((state.metrics_error.as_deref()?, state)));
+    let unread = answering.filter_map(|state| {
+        Some((members.figures.get(state.endpoint())?.as_ref().err()?.to_string(), state))
+    });
     let unread = grouped(members, unread)
         .map(|(error, names)| format!("no rates or memory for {names}: {error}"));
 
     let (mut headline, mut missing, mut impaired) = (None, Vec::new(), Vec::new());
-    if members.shows_all && facts.list.is_some() {
+    if members.monitor.shows_all && facts.list.is_some() {
         let verdict = examine(facts).verdict;
         (missing, impaired) = (notes::missing(facts, &verdict), notes::impaired(facts));
         let text = format!("verdict: {}. Run `etcdctl doctor` for a plan.", verdict.summary);
@@ -66,10 +69,10 @@ pub(super) fn releases(members: &Members) -> Option<String> {
 }
 
 /// Each text once, with the names of the members that have it.
-fn grouped<'a>(
+fn grouped<'a, T: Ord>(
     members: &'a Members,
-    texts: impl Iterator<Item = (&'a str, &'a State)>,
-) -> impl Iterator<Item = (&'a str, String)> {
+    texts: impl Iterator<Item = (T, &'a State)>,
+) -> impl Iterator<Item = (T, String)> {
     let mut names = BTreeMap::<_, BTreeSet<_>>::new();
     for (text, state) in texts {
         names.entry(text).or_default().insert(members.name(state));

@@ -2,16 +2,19 @@
 
 use retcd_api::retcdpb::{Curve, LimitUse};
 use retcd_client::Error;
+use retcd_go_format::duration;
+use retcd_health::facts::Kind;
 use unicode_width::UnicodeWidthStr;
 
 use super::keys::Prefixes;
-use super::members::{Members, State, is_leader};
+use super::members::Members;
 use super::names;
 use super::notes;
 use crate::columns::wrap;
 use crate::print::color::{Line, Style};
 use crate::print::{limits, size, without_controls};
-use retcd_go_format::duration;
+use crate::survey::etcd_status::UNNAMED_LEADER;
+use crate::survey::monitor::{State, behind, is_leader};
 
 /// Prefixes to show without a terminal.
 const PREFIXES_MAX: usize = 10;
@@ -124,9 +127,11 @@ fn title(members: &Members) -> Vec<String> {
         };
     };
     let header = status.header.unwrap_or_default();
-    let has_only_members = members.shows_all && members.states.iter().all(|it| it.id.is_some());
+    let has_only_members =
+        members.monitor.shows_all && members.states.iter().all(|it| it.id.is_some());
     let leader = match members.names.get(&status.leader) {
         _ if status.leader == 0 => "none".to_owned(),
+        _ if status.leader == UNNAMED_LEADER => "unknown".to_owned(),
         Some(name) => name.clone(),
         None => format!("{:x}", status.leader),
     };
@@ -206,7 +211,8 @@ fn row(members: &Members, state: &State) -> [Line; HEADER.len()] {
         |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
     let rate =
         |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.1}"));
-    let rates = state.rates.as_ref();
+    let figures = members.figures.get(state.endpoint()).and_then(|it| it.as_ref().ok());
+    let (counters, rates) = (figures.map(|it| &it.0), figures.and_then(|it| it.1));
     let mut row = [const { String::new() }; HEADER.len()];
     row.fill("-".to_owned());
     members.name(state).clone_into(&mut row[0]);
@@ -216,8 +222,9 @@ fn row(members: &Members, state: &State) -> [Line; HEADER.len()] {
     let absence = if is_unknown { "unknown" } else { "down" };
     if state.answers() { "denied" } else { absence }.clone_into(&mut row[1]);
     if let Ok(status) = &state.status {
-        let role = if let Some(kind) = state.kind {
-            kind
+        let kind = state.id.and_then(|id| members.facts.member(id)).map(|it| it.kind);
+        let role = if let Some(kind @ (Kind::Arbiter | Kind::Observer)) = kind {
+            kind.name()
         } else if is_leader(status) {
             "leader"
         } else if status.is_learner {
@@ -230,7 +237,7 @@ fn row(members: &Members, state: &State) -> [Line; HEADER.len()] {
         row[3] = size(status.db_size);
         row[4] = size(status.db_size_in_use);
         row[5] = status.raft_applied_index.to_string();
-        row[6] = members.behind(status).to_string();
+        row[6] = behind(&members.states, status).to_string();
     }
     if !state.overview.release.is_empty() {
         row[2].clone_from(&state.overview.release);
@@ -244,7 +251,6 @@ fn row(members: &Members, state: &State) -> [Line; HEADER.len()] {
         let micros = u64::try_from(sync.as_micros()).unwrap_or(u64::MAX);
         row[11] = duration::format(std::time::Duration::from_micros(micros));
     }
-    let counters = state.counters.as_ref();
     row[12] = number(counters.map(|counters| counters.watchers));
     row[13] =
         counters.map_or_else(|| "-".to_owned(), |counters| size(whole(counters.memory_bytes)));
