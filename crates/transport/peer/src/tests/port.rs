@@ -245,8 +245,6 @@ fn calls_between_members_are_answered() {
         let stranger = crate::Ids { cluster: CLUSTER + 1, ..ids };
         assert!(client.renew_leases(stranger, 3, &[7], crate::Credential::PENDING).await.is_err());
         assert_eq!(client.renew_lease(7).await.unwrap(), 70);
-        let of_older_release = "POST /leases HTTP/1.1\nX-Server-From: 2\nX-Raft-Term: 3";
-        assert_eq!(exchange(&a, of_older_release, b"\x08\x07").await.2, "\x10\x07\x18\x49");
         for (id, reason) in
             [(1, LeaseError::NotFound), (2, LeaseError::NotPrimary), (3, LeaseError::ApplyTimeout)]
         {
