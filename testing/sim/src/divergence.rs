@@ -24,7 +24,8 @@ use retcd_health::self_check::{
     Verdict,
 };
 use retcd_state_machine::backend::{Backend, MemoryBackend};
-use retcd_state_machine::mvcc::{CompactionStep, HashKv};
+use retcd_state_machine::mvcc::HashKv;
+use retcd_state_machine::operations::CompactionStep;
 use retcd_state_machine::{ReadError, Reader, Rejection, StateMachine};
 
 use crate::member::{Flags, state_config};

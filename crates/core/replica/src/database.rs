@@ -7,7 +7,7 @@
 use retcd_failpoints::{IS_ACTIVE, hit};
 use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::backend::{Batch, Failure};
-use retcd_state_machine::mvcc::CompactionStep;
+use retcd_state_machine::operations::CompactionStep;
 use retcd_state_machine::schema::meta;
 use retcd_state_machine::{Flush, Reader};
 use retcd_storage::snapshot::Snapshots;

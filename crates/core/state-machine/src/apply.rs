@@ -3,6 +3,8 @@
 //! The order of the checks is etcd's. Compares, revisions and leases are checked further down, when the request is
 //! executed; a request that is refused there has changed nothing.
 
+mod auth;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,18 +27,19 @@ use crate::etcd_release::EtcdRelease;
 use crate::flush::meta_change;
 use crate::history::HistoryRecord;
 use crate::lease::{GrantError, Lessor};
-use crate::limits::{LimitTable, capacity};
-use crate::machine::{Applied, LongEntry, Response};
-use crate::mvcc::cost::{self, LONG_KEYS};
-use crate::mvcc::pieces::Limits;
-use crate::mvcc::range::{Query, read_revision};
-use crate::mvcc::write::{Writer, into_failure};
-use crate::mvcc::{RecordKey, Revision, txn};
+use crate::limits::LimitTable;
+use crate::mvcc::{RecordKey, Revision};
+use crate::operations::cost::LONG_KEYS;
+use crate::operations::range::{Query, read_revision};
+use crate::operations::rest::Limits;
+use crate::operations::write::{Writer, into_failure};
+use crate::operations::{capacity, cost, txn};
+use crate::outcome::{Applied, Response};
 use crate::rejection::Rejection;
 use crate::rules::LIMITS_LEVEL;
 use crate::schema::{Bucket, meta};
+use crate::shared::Shared;
 use crate::stamps::Author;
-use crate::store::Shared;
 use crate::store_lock::ApplyGuard;
 use crate::v2;
 
@@ -654,4 +657,12 @@ fn lease_change(lessor: &Lessor, id: i64) -> Change {
         key: id.to_be_bytes().to_vec(),
         value: lessor.to_stored(id).map(|lease| lease.encode_to_vec()),
     }
+}
+
+/// What to do if a slice begins with an entry that visits thousands of keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LongEntry {
+    Apply,
+    /// Apply nothing: the thread has other work that must not wait.
+    Leave,
 }

@@ -5,47 +5,17 @@
 
 mod memory;
 
+pub use crate::failure::Failure;
 pub use memory::MemoryBackend;
 
-use std::fmt::Display;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::mvcc::RecordKey;
+use crate::revision::RecordKey;
 use crate::schema::Bucket;
 
 /// An encoded `KeyValue`, shared by the value cache, the history tail and the batches for the disk.
 pub type Encoded = Arc<[u8]>;
-
-/// A local failure of the disk, or damaged data on it. It is never sent to a client: it stops the member.
-#[derive(Debug, thiserror::Error)]
-#[error("backend: {message}")]
-pub struct Failure {
-    pub message: String,
-    /// What is on the disk is not what was written. Another copy of it would help.
-    pub is_damage: bool,
-}
-
-impl Failure {
-    pub fn new(message: impl Into<String>) -> Self {
-        Failure { message: message.into(), is_damage: false }
-    }
-
-    /// The backend has returned something other than what was written.
-    pub(crate) fn damage(message: impl Into<String>) -> Self {
-        Failure::new(message).with_damage(true)
-    }
-
-    /// The cause is part of the message, so that every log line and error that shows the failure names it.
-    pub fn because(context: impl Display, cause: impl Display) -> Self {
-        Failure::new(format!("{context}: {cause}"))
-    }
-
-    #[must_use]
-    pub fn with_damage(self, is_damage: bool) -> Self {
-        Failure { is_damage, ..self }
-    }
-}
 
 /// One change of a bucket other than `key`.
 #[derive(Debug, Clone, PartialEq, Eq)]

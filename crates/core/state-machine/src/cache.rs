@@ -12,39 +12,8 @@ use std::sync::atomic::Ordering;
 use crate::backend::{Encoded, Failure};
 use crate::mvcc::index::Version;
 use crate::mvcc::{KeyValue, RecordKey};
-use crate::store::{SLICE, Shared};
-
-/// Positions of eviction and warming in the index.
-#[derive(Debug, Default)]
-pub(crate) struct CacheCursors {
-    evict: Cursor,
-    warm: Cursor,
-}
-
-/// A position in the index; after the last key it starts again at the first.
-#[derive(Debug, Default)]
-struct Cursor {
-    key: Vec<u8>,
-    /// Whether this round has dropped or loaded any value.
-    has_effect: bool,
-}
-
-impl Cursor {
-    fn bound(&self) -> Bound<&[u8]> {
-        if self.key.is_empty() { Bound::Unbounded } else { Bound::Excluded(&self.key) }
-    }
-
-    /// Continues after `key`, or from the first key for `None`. Returns whether to call again: not after a whole round
-    /// without effect.
-    fn advance(&mut self, key: Option<Vec<u8>>) -> bool {
-        if let Some(key) = key {
-            self.key = key;
-            return true;
-        }
-        self.key.clear();
-        std::mem::take(&mut self.has_effect)
-    }
-}
+use crate::shared::Shared;
+use crate::store::SLICE;
 
 impl Shared {
     /// Drops values while the cache is over its budget. Returns whether to call again.

@@ -132,6 +132,21 @@ impl Field {
     }
 }
 
+/// Whether a request changes users or roles, or switches authentication on or off.
+pub(crate) fn changes_permissions(request: &pb::InternalRaftRequest) -> bool {
+    request.auth_enable.is_some()
+        || request.auth_disable.is_some()
+        || request.auth_user_add.is_some()
+        || request.auth_user_delete.is_some()
+        || request.auth_user_change_password.is_some()
+        || request.auth_user_grant_role.is_some()
+        || request.auth_user_revoke_role.is_some()
+        || request.auth_role_add.is_some()
+        || request.auth_role_delete.is_some()
+        || request.auth_role_grant_permission.is_some()
+        || request.auth_role_revoke_permission.is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,20 +21,22 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `machine`, `apply`, `entry` | the writer: decodes entries and applies them |
-//! | `reader` | reads from any thread, and the work of the storage thread |
-//! | `check`, `rejection` | validation of requests, and every reason for a refusal |
-//! | `mvcc` | keys with their versions: ranges, transactions, history, compaction, hashes |
-//! | `auth` | users, roles, permissions, tokens |
+//! | `machine`, `apply`, `open` | the writer: opens the state and applies entries |
+//! | `reader`, `cache`, `state_hash` | reads from any thread, and the work of the storage thread |
+//! | `operations` | ranges, transactions, writes, compaction, hashes |
+//! | `shared`, `store_lock`, `store` | the state in memory, and its locks |
+//! | `config`, `outcome` | settings, and the results of entries and reads |
+//! | `auth`, `inventory` | users, roles, permissions, tokens; what an entry has changed of them |
 //! | `lease`, `watch` | leases and their expiry; watchers and the delivery of events |
+//! | `check`, `rejection` | validation of requests, and every reason for a refusal |
 //! | `cluster`, `rules`, `alarm` | members and the cluster version; by which rules they compute; alarms |
 //! | `etcd_release` | how etcd 3.5 and 3.6 apply entries |
-//! | `member_history`, `v2` | the members according to a log of etcd; entries of the v2 API |
+//! | `entry`, `member_history`, `v2` | decoding of entries; the members according to a log of etcd; the v2 API |
 //! | `stamps`, `limits` | when and by whom revisions were written; how much users and prefixes may use |
-//! | `history`, `state_hash` | which history the state belongs to; a hash of the state |
-//! | `bump` | how far a restore or recovery raises the revision |
+//! | `history`, `bump` | which history the state belongs to; how far a restore raises the revision |
 //! | `backup` | what the cluster remembers of its continuous backup |
-//! | `store`, `store_lock`, `flush`, `cache`, `recent_reads`, `open` | the state in memory, its way to disk and back |
+//! | `flush` | changes that are not on disk yet |
+//! | `mvcc`, `revision` | keys with their versions |
 //! | `backend`, `schema` | the interface to the database, and its buckets |
 //!
 //! Invariants
@@ -52,11 +54,15 @@ pub mod backend;
 pub mod backup;
 pub mod bump;
 mod cache;
+mod cache_cursors;
 pub mod check;
 pub mod cluster;
+mod config;
 mod durable;
+mod edit;
 pub mod entry;
 mod etcd_release;
+mod failure;
 mod flush;
 pub mod history;
 pub mod inventory;
@@ -67,12 +73,16 @@ pub mod member_history;
 mod memory;
 pub mod mvcc;
 mod open;
+pub mod operations;
+mod outcome;
 pub mod reader;
 mod recent_reads;
 pub mod rejection;
 mod response_size;
+mod revision;
 pub mod rules;
 pub mod schema;
+mod shared;
 pub mod stamps;
 pub mod state_hash;
 mod store;
@@ -80,12 +90,15 @@ mod store_lock;
 pub mod v2;
 pub mod watch;
 
+pub use apply::LongEntry;
+pub use config::Config;
 pub use durable::DurableState;
 pub use etcd_release::EtcdRelease;
 pub use flush::Flush;
-pub use machine::{Applied, Config, LongEntry, Response, StateMachine};
-pub use memory::Growth;
-pub use reader::{ReadError, Reader};
+pub use machine::StateMachine;
+pub use outcome::{Applied, ReadError, Response};
+pub use reader::Reader;
+pub use reader::growth::Growth;
 pub use rejection::Rejection;
 pub use store::{Census, Tally};
 pub use store_lock::NoStoreLock;

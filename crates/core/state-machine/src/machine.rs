@@ -12,100 +12,26 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use retcd_api::raftpb;
 use retcd_failpoints::hit;
 
-use crate::apply::{Applier, Budget};
+use crate::apply::{Applier, Budget, LongEntry};
 use crate::auth::Tokens;
 use crate::backend::{Backend, Failure, Size};
+use crate::config::{Config, MemoryLimits};
 use crate::flush::meta_change;
-use crate::lease;
 use crate::lease::Lessor;
-use crate::memory::MemoryLimits;
 use crate::mvcc::Hashes;
 use crate::mvcc::index::Index;
 use crate::mvcc::tail::Tail;
 use crate::open::open;
+use crate::outcome::Applied;
 use crate::reader::Reader;
 use crate::recent_reads::RecentReads;
-use crate::rejection::Rejection;
 use crate::schema::{conf_state_json, meta};
-use crate::store::{Gauges, Metadata, Shared, Store};
+use crate::shared::{Gauges, Metadata, Shared};
+use crate::store::Store;
 use crate::store_lock::StoreLock;
 
 /// Entries that [`StateMachine::apply`] applies under one lock: few, so that readers do not wait long.
 pub const BATCH_ENTRIES_MAX: usize = 64;
-
-/// Settings of the state machine, which may differ between members.
-#[derive(Debug, Clone)]
-pub struct Config {
-    /// Bytes of the database file above which writes are answered with "no space". `None` never blocks.
-    pub quota_bytes: Option<u64>,
-    /// Bytes of current values that are kept in memory once they are on disk.
-    pub cache_bytes: usize,
-    /// Bytes of records that stay in memory for watchers once they are on disk, at most 100,000 records.
-    pub history_bytes: usize,
-    pub lease: lease::Config,
-    /// Size of the largest answer to a write. It is built while the entry is applied, and others wait.
-    pub answer_bytes_max: usize,
-    /// Learners that a cluster may have at once.
-    pub learners_max: usize,
-    /// Time after which an unused simple token is invalid.
-    pub token_ttl: Duration,
-    /// False for an arbiter, which skips all requests about keys and leases.
-    pub holds_keys: bool,
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Config {
-            quota_bytes: Some(2 << 30),
-            cache_bytes: 128 << 20,
-            history_bytes: 32 << 20,
-            lease: lease::Config {
-                min_ttl_secs: 2,
-                checkpoint_interval: Duration::from_mins(5),
-                revoke_retry: Duration::from_secs(7),
-            },
-            answer_bytes_max: i32::MAX as usize,
-            learners_max: 1,
-            token_ttl: Duration::from_secs(300),
-            holds_keys: true,
-        }
-    }
-}
-
-/// A response without its header.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Response {
-    /// `header.revision` of the response.
-    pub revision: i64,
-    /// The encoded response message without field 1, the header. Empty when no client waits for it.
-    pub body: Vec<u8>,
-}
-
-/// Result of one entry.
-#[derive(Debug)]
-pub struct Applied {
-    pub index: u64,
-    /// The id that the proposer waits for; 0 when there is none (an empty entry).
-    pub request_id: u64,
-    pub outcome: Result<Response, Rejection>,
-    /// The write was done, and took the backend over this member's quota: the alarm is to be raised.
-    pub exceeds_quota: bool,
-    /// The membership change to apply in Raft, validated: `node_id` is 0 when it was refused. After an accepted one
-    /// [`StateMachine::set_conf_state`] must be called with the resulting Raft configuration.
-    pub conf_change: Option<raftpb::ConfChange>,
-    /// A member has published its attributes.
-    pub is_publication: bool,
-    /// The entry's effects were in the backend already when it was opened, so nothing was done now.
-    pub is_skipped: bool,
-}
-
-/// What to do if a slice begins with an entry that visits thousands of keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LongEntry {
-    Apply,
-    /// Apply nothing: the thread has other work that must not wait.
-    Leave,
-}
 
 /// The writer. See the [module](self).
 pub struct StateMachine {

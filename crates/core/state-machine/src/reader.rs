@@ -5,6 +5,7 @@
 
 mod changes;
 mod deletions;
+pub(crate) mod growth;
 mod inspection;
 mod limits;
 mod locks;
@@ -32,34 +33,21 @@ use crate::etcd_release::EtcdRelease;
 use crate::history::HistoryRecord;
 use crate::inventory::Inventory;
 use crate::lease::Lessor;
-use crate::machine::Response;
-use crate::mvcc::cost;
-use crate::mvcc::index::Version;
-use crate::mvcc::pieces::{Answer, Hold, Limits, Parts, Pieces};
-use crate::mvcc::range::{Query, read_revision};
-use crate::mvcc::scan::{Item, Projection, Scan, ScanError, View};
-use crate::mvcc::write::into_failure;
-use crate::mvcc::{KeyRange, RangeStream, Record, RecordKey, Revision, txn};
+use crate::mvcc::{KeyRange, Record, RecordKey, Revision};
+use crate::operations::pieces::{Answer, Parts, Pieces};
+use crate::operations::pinned::Pinned;
+use crate::operations::range::{Query, read_revision};
+use crate::operations::rest::Limits;
+use crate::operations::scan::{Projection, Scan, ScanError, View};
+use crate::operations::write::into_failure;
+use crate::operations::{RangeStream, cost, txn};
+use crate::outcome::{ReadError, Response};
 use crate::rejection::Rejection;
 use crate::rules::NEWEST_LEVEL;
 use crate::schema::Bucket;
-use crate::store::{Census, Metadata, SLICE, Shared, Store, Tally};
+use crate::shared::{Metadata, Shared};
+use crate::store::{Census, SLICE, Tally};
 use crate::watch::{History, HistoryError, SLICE_BYTES};
-
-/// Why a read failed: a rejection for the client, or a failure of this member.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    #[error(transparent)]
-    Rejection(#[from] Rejection),
-    #[error(transparent)]
-    Failure(#[from] Failure),
-    /// The values that the read must hold at once take more memory than it may use.
-    #[error("the read needs {0} bytes of memory")]
-    TooLarge(u64),
-    /// Returned only by a reader that is [limited to memory](Reader::in_memory).
-    #[error("the read needs records from the disk")]
-    NeedsDisk,
-}
 
 /// A cheap, shared view of the state.
 #[derive(Clone)]
@@ -298,116 +286,6 @@ impl Reader {
             hold: None,
             reads_disk: self.reads_disk,
         }
-    }
-}
-
-/// The state at one revision, while the store changes: scans go in slices, between which others get the lock.
-pub(crate) struct Pinned {
-    shared: Arc<Shared>,
-    generation: u64,
-    current: i64,
-    compacted: i64,
-    /// Keeps the records of an answer that is under way.
-    hold: Option<Hold>,
-    reads_disk: bool,
-}
-
-impl Pinned {
-    /// The newest revision when it was pinned.
-    pub(crate) fn current(&self) -> i64 {
-        self.current
-    }
-
-    /// The last compaction, as of now.
-    fn compacted_now(&self) -> i64 {
-        self.shared.store.read().compacted
-    }
-
-    /// The same state, whose records at main revision `at` and above stay until this view is dropped.
-    fn hold(&self, at: i64) -> Result<Self, ScanError> {
-        let store = self.shared.store.read();
-        if store.compacted > at || store.generation != self.generation {
-            return Err(ScanError::Overtaken);
-        }
-        let hold = Some(Hold::new(Arc::clone(&self.shared), at));
-        Ok(Pinned { shared: Arc::clone(&self.shared), hold, reads_disk: true, ..*self })
-    }
-
-    /// Counts bytes that the client of a held answer has taken.
-    pub(crate) fn count_progress(&self, bytes: u64) {
-        if let Some(hold) = &self.hold {
-            hold.count_progress(bytes);
-        }
-    }
-
-    /// The lowest revision whose records this view keeps.
-    pub(crate) fn held_at(&self) -> i64 {
-        self.hold.as_ref().map_or(self.current, Hold::at)
-    }
-
-    /// Whether the records at `at` may have been deleted.
-    fn is_overtaken(&self, store: &Store, at: i64) -> bool {
-        store.generation != self.generation
-            || store.compacted > at && self.hold.as_ref().is_none_or(Hold::is_broken)
-    }
-
-    /// Finds records by their versions, in memory as far as they are there.
-    pub(crate) fn find(&self, versions: Vec<Version>) -> Result<Scan<'static>, ScanError> {
-        let store = self.shared.store.read();
-        if self.is_overtaken(&store, self.held_at()) {
-            return Err(ScanError::Overtaken);
-        }
-        let find = |version: Version| {
-            let record = store.tail.get(version.revision());
-            Item::new(version, record.map(|record| Arc::clone(&record.kv)))
-        };
-        let mut scan = Scan::new(KeyRange::ALL, self.current, Projection::Records);
-        scan.items = versions.into_iter().map(find).collect();
-        Ok(scan)
-    }
-
-    /// The error for the client of a read at main revision `at` that began before.
-    pub(crate) fn read_error(&self, at: i64, error: ScanError) -> ReadError {
-        let compacted = self.compacted_now();
-        match error {
-            ScanError::Rejected(rejection) => rejection.into(),
-            ScanError::TooLarge(bytes) => ReadError::TooLarge(bytes),
-            ScanError::NeedsDisk => ReadError::NeedsDisk,
-            ScanError::Overtaken => Rejection::Compacted { requested: at, compacted }.into(),
-            ScanError::Missing(_) if compacted > at => {
-                Rejection::Compacted { requested: at, compacted }.into()
-            }
-            ScanError::Missing(_) | ScanError::Failed(_) => into_failure(error).into(),
-        }
-    }
-}
-
-impl View for Pinned {
-    fn scan_slice(&self, scan: &mut Scan<'_>) -> Result<bool, ScanError> {
-        let store = self.shared.store.read();
-        if self.is_overtaken(&store, scan.at()) {
-            return Err(ScanError::Overtaken);
-        }
-        if store.is_index_lost {
-            return Err(ScanError::Failed(Failure::new("a received database was not loaded")));
-        }
-        Ok(scan.step(&store, SLICE))
-    }
-
-    fn backend(&self) -> Result<Arc<dyn Backend>, ScanError> {
-        if !self.reads_disk {
-            return Err(ScanError::NeedsDisk);
-        }
-        let store = self.shared.store.read();
-        if store.generation == self.generation {
-            store.backend()
-        } else {
-            Err(ScanError::Overtaken)
-        }
-    }
-
-    fn offer(&self, version: Version, record: &[u8]) {
-        self.shared.recent_reads.offer(version, record);
     }
 }
 

@@ -7,9 +7,10 @@ use retcd_api::etcdserverpb::request_op::Request;
 use retcd_btree::{Key, Summary, Visitor};
 
 use crate::auth::Action;
+use crate::mvcc::KeyRange;
 use crate::mvcc::index::Entry;
-use crate::mvcc::scan::bounds;
-use crate::mvcc::{KeyRange, LONG_KEYS};
+use crate::operations::LONG_KEYS;
+use crate::operations::scan::bounds;
 use crate::reader::Reader;
 
 /// What a key takes in a response besides its name and value.

@@ -18,7 +18,7 @@
 use retcd_api::raftpb::ConfState;
 use serde::{Deserialize, Serialize};
 
-use crate::backend::Failure;
+use crate::failure::Failure;
 
 /// The longest key in a database file of etcd, which snapshots for other members are.
 pub const KEY_BYTES_MAX: usize = 32_768;

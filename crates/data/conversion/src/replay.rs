@@ -10,7 +10,7 @@ use std::time::Duration;
 use retcd_api::raftpb::{Entry, EntryType};
 use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::backend::{Backend, Failure};
-use retcd_state_machine::mvcc::CompactionStep;
+use retcd_state_machine::operations::CompactionStep;
 use retcd_state_machine::{Applied, Config, Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::encryption::Keys;

@@ -7,7 +7,8 @@ use std::ops::ControlFlow;
 use retcd_api::error::RpcError;
 use retcd_state_machine::ReadError;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::mvcc::{HashKv, OnSlice, hash_all_buckets};
+use retcd_state_machine::mvcc::HashKv;
+use retcd_state_machine::operations::{OnSlice, hash_all_buckets};
 use retcd_storage::progress_log::ProgressLog;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 

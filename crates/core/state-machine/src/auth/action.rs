@@ -9,6 +9,7 @@ use retcd_api::etcdserverpb::request_op::Request;
 use super::empty_ranges::Order;
 use super::permission::{Access, Permissions};
 use super::{Auth, ROOT, User};
+use crate::entry::changes_permissions;
 use crate::etcd_release::EtcdRelease;
 use crate::lease::Lessor;
 use crate::mvcc::KeyRange;
@@ -286,4 +287,19 @@ impl Check<'_> {
         }
         Err(Rejection::PermissionDenied)
     }
+}
+
+/// The action that a request about authentication must be permitted. `None` for all other requests, and for those that
+/// every caller may make.
+pub(crate) fn required_action(request: &pb::InternalRaftRequest) -> Option<Action<'_>> {
+    if let Some(get) = &request.auth_user_get {
+        return Some(Action::ReadUser(&get.name));
+    }
+    if let Some(get) = &request.auth_role_get {
+        return Some(Action::ReadRole(&get.role));
+    }
+    let administers = changes_permissions(request)
+        || request.auth_user_list.is_some()
+        || request.auth_role_list.is_some();
+    administers.then_some(Action::Administer)
 }

@@ -7,7 +7,7 @@ use retcd_api::authpb::permission::Type;
 
 use super::Auth;
 use super::user::has_no_password;
-use crate::inventory::{Edit, Item, diff_maps};
+use crate::edit::{Edit, Item, diff_maps};
 
 impl Auth {
     pub(crate) fn diff(&self, before: &Auth, report: &mut dyn FnMut(Edit, Item<'_>)) {

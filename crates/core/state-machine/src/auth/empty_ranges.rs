@@ -4,7 +4,7 @@
 //! a red-black tree (`pkg/adt`), and looks for one that contains the range's key. Its search skips the subtree of each permission that
 //! lies between the end and the key. So the verdict depends on the shape of the tree, which is built here in the same way.
 
-use super::permission::Range;
+use super::range::Range;
 
 const LEFT: usize = 0;
 const RIGHT: usize = 1;

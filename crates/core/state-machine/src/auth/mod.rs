@@ -33,7 +33,7 @@ mod empty_ranges;
 #[cfg(test)]
 mod file_tests;
 mod permission;
-mod requests;
+mod range;
 mod role;
 mod token;
 mod user;
@@ -44,9 +44,9 @@ use std::sync::Arc;
 use prost::Message;
 use retcd_api::authpb;
 
+pub(crate) use self::action::required_action;
 pub use self::action::{Action, Identity};
 pub(crate) use self::action::{Caller, Rules};
-pub(crate) use self::requests::{changes_permissions, required_action};
 pub(crate) use self::token::Tokens;
 use crate::auth::permission::Permissions;
 use crate::backend::{Change, Failure};
@@ -70,9 +70,9 @@ pub(crate) struct Auth {
 }
 
 #[derive(Debug, Clone)]
-struct User {
+pub(crate) struct User {
     /// Its roles are sorted.
-    stored: authpb::User,
+    pub(crate) stored: authpb::User,
     permissions: Permissions,
 }
 
@@ -88,7 +88,7 @@ impl User {
 }
 
 /// The changes to store, or a refusal, which has changed nothing.
-type Changes = Result<Vec<Change>, Rejection>;
+pub(crate) type Changes = Result<Vec<Change>, Rejection>;
 
 impl Auth {
     pub(crate) fn is_enabled(&self) -> bool {
@@ -169,7 +169,7 @@ impl Auth {
     }
 
     /// Turns authentication on.
-    fn enable(&mut self) -> Changes {
+    pub(crate) fn enable(&mut self) -> Changes {
         if self.is_enabled {
             return Ok(Vec::new());
         }
@@ -182,7 +182,7 @@ impl Auth {
     }
 
     /// Turns authentication off.
-    fn disable(&mut self) -> Vec<Change> {
+    pub(crate) fn disable(&mut self) -> Vec<Change> {
         if !self.is_enabled {
             return Vec::new();
         }

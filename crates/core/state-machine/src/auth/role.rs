@@ -14,7 +14,7 @@ use crate::rejection::Rejection;
 use crate::schema::Bucket;
 
 impl Auth {
-    pub(super) fn role(&self, name: &str) -> Result<&authpb::Role, Rejection> {
+    pub(crate) fn role(&self, name: &str) -> Result<&authpb::Role, Rejection> {
         self.roles
             .get(name)
             .map(Arc::as_ref)
@@ -22,7 +22,7 @@ impl Auth {
     }
 
     /// The permissions of a role, sorted by key. The role root has one for all keys, whatever was granted to it.
-    pub(super) fn role_permissions(
+    pub(crate) fn role_permissions(
         &self,
         name: &str,
     ) -> Result<Vec<authpb::Permission>, Rejection> {
@@ -38,7 +38,7 @@ impl Auth {
         Ok(role.key_permission.clone())
     }
 
-    pub(super) fn add_role(&mut self, name: &str) -> Changes {
+    pub(crate) fn add_role(&mut self, name: &str) -> Changes {
         if name.is_empty() {
             return Err(Rejection::RoleNameEmpty);
         }
@@ -52,7 +52,7 @@ impl Auth {
         Ok(self.with_revision([change]))
     }
 
-    pub(super) fn delete_role(&mut self, name: &str) -> Changes {
+    pub(crate) fn delete_role(&mut self, name: &str) -> Changes {
         if self.is_enabled && name == ROOT {
             return Err(Rejection::InvalidAuthManagement);
         }
@@ -67,7 +67,7 @@ impl Auth {
 
     /// Replaces the permission for the same keys, or adds one. As etcd does, rules level 0 only looks at the first permission
     /// with the same beginning; so several for the same keys may be stored.
-    pub(super) fn grant_permission(
+    pub(crate) fn grant_permission(
         &mut self,
         request: &pb::AuthRoleGrantPermissionRequest,
         rules_level: u32,
@@ -116,7 +116,7 @@ impl Auth {
     }
 
     /// Removes the permissions of this range, whatever their kind.
-    pub(super) fn revoke_permission(
+    pub(crate) fn revoke_permission(
         &mut self,
         request: &pb::AuthRoleRevokePermissionRequest,
     ) -> Changes {
@@ -141,7 +141,7 @@ impl Auth {
         self.with_revision([change])
     }
 
-    pub(super) fn role_names(&self) -> Vec<String> {
+    pub(crate) fn role_names(&self) -> Vec<String> {
         self.roles.keys().map(ToString::to_string).collect()
     }
 }

@@ -19,7 +19,7 @@ use crate::rejection::Rejection;
 use crate::schema::Bucket;
 
 impl Auth {
-    pub(super) fn user(&self, name: &str) -> Result<&User, Rejection> {
+    pub(crate) fn user(&self, name: &str) -> Result<&User, Rejection> {
         self.users
             .get(name)
             .map(Arc::as_ref)
@@ -43,14 +43,14 @@ impl Auth {
     }
 
     /// Checks that a user may get a token. The server has compared the password before.
-    pub(super) fn check_login(&self, name: &str) -> Result<(), Rejection> {
+    pub(crate) fn check_login(&self, name: &str) -> Result<(), Rejection> {
         if !self.is_enabled {
             return Err(Rejection::AuthNotEnabled);
         }
         self.password_hash(name).map(drop).map_err(|_| Rejection::AuthFailed)
     }
 
-    pub(super) fn add_user(&mut self, request: &pb::AuthUserAddRequest) -> Changes {
+    pub(crate) fn add_user(&mut self, request: &pb::AuthUserAddRequest) -> Changes {
         if request.name.is_empty() {
             return Err(Rejection::UserNameEmpty);
         }
@@ -74,7 +74,7 @@ impl Auth {
         Ok(self.with_revision([change]))
     }
 
-    pub(super) fn delete_user(&mut self, name: &str) -> Changes {
+    pub(crate) fn delete_user(&mut self, name: &str) -> Changes {
         if self.is_enabled && name == ROOT {
             return Err(Rejection::InvalidAuthManagement);
         }
@@ -84,7 +84,7 @@ impl Auth {
     }
 
     /// Sets a new password hash. A user without a password does not get one; no password matches an empty hash.
-    pub(super) fn change_password(
+    pub(crate) fn change_password(
         &mut self,
         request: &pb::AuthUserChangePasswordRequest,
     ) -> Changes {
@@ -100,7 +100,7 @@ impl Auth {
     }
 
     /// Grants a role, which must exist unless it is root.
-    pub(super) fn grant_role(&mut self, name: &str, role: &str) -> Changes {
+    pub(crate) fn grant_role(&mut self, name: &str, role: &str) -> Changes {
         self.user(name)?;
         if role != ROOT {
             self.role(role)?;
@@ -117,7 +117,7 @@ impl Auth {
         Ok(self.roles_changed(name))
     }
 
-    pub(super) fn revoke_role(&mut self, name: &str, role: &str) -> Changes {
+    pub(crate) fn revoke_role(&mut self, name: &str, role: &str) -> Changes {
         if self.is_enabled && name == ROOT && role == ROOT {
             return Err(Rejection::InvalidAuthManagement);
         }
@@ -136,7 +136,7 @@ impl Auth {
     }
 
     /// Removes a deleted role from all users.
-    pub(super) fn remove_role_from_users(&mut self, role: &str) -> Vec<Change> {
+    pub(crate) fn remove_role_from_users(&mut self, role: &str) -> Vec<Change> {
         let mut changes = Vec::new();
         let holders = self.users.iter_mut().filter(|(_, user)| user.has_role(role));
         for (name, user) in holders {
@@ -146,12 +146,12 @@ impl Auth {
         changes
     }
 
-    pub(super) fn user_names(&self) -> Vec<String> {
+    pub(crate) fn user_names(&self) -> Vec<String> {
         self.users.keys().map(ToString::to_string).collect()
     }
 }
 
-pub(super) fn has_no_password(user: &authpb::User) -> bool {
+pub(crate) fn has_no_password(user: &authpb::User) -> bool {
     user.options.is_some_and(|options| options.no_password)
 }
 

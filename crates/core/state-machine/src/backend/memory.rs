@@ -6,7 +6,7 @@ use std::ops::Bound;
 use parking_lot::Mutex;
 
 use super::{Backend, Batch, Failure, Size, Visit};
-use crate::mvcc::RecordKey;
+use crate::revision::RecordKey;
 use crate::schema::Bucket;
 
 type Buckets = BTreeMap<(Bucket, Vec<u8>), Vec<u8>>;

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request;
 
-use crate::auth::changes_permissions;
-use crate::entry::decode_request;
+use crate::entry::{changes_permissions, decode_request};
 
 /// An effect that an entry may have. It is reported also if the entry will be rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,6 @@
 //! [rules level](crate::rules) 3 until a member publishes another level. Members propose their limits again whenever they are not
 //! agreed. Meanwhile keys and bytes are only checked before the proposal.
 
-pub(crate) mod capacity;
 mod meter;
 mod table;
 

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
+use retcd_api::prefix_end;
 use retcd_api::retcdpb::{self, Amounts, LimitUse, StoredLimits};
 use smallvec::SmallVec;
 
 use super::meter::{Meter, Refusal};
-use super::{Call, Exceeded, capacity};
+use super::{Call, Exceeded};
 use crate::backend::{Backend, Change, Failure};
 use crate::mvcc::index::Index;
 use crate::schema::{Bucket, meta};
@@ -62,34 +64,40 @@ pub type CallLimits<'a> = SmallVec<&'a Arc<Limit>, 4>;
 /// One limit, with its use at this member.
 #[derive(Debug)]
 pub struct Limit {
-    pub(super) setting: retcdpb::Limit,
-    pub(super) allowed: Amounts,
+    pub(crate) setting: retcdpb::Limit,
+    pub(crate) allowed: Amounts,
     /// The position of the longest other prefix that this one begins with.
     outer: Option<usize>,
     /// These begin with 0 in each table: those who have watches count them again.
     watches: AtomicI64,
-    pub(super) used: Arc<Used>,
+    pub(crate) used: Arc<Used>,
 }
 
 /// What the next table takes over.
 #[derive(Debug, Default)]
-pub(super) struct Used {
+pub(crate) struct Used {
     meter: Mutex<Meter>,
     /// Only the writer of the state changes these two.
-    pub(super) keys: AtomicI64,
-    pub(super) bytes: AtomicI64,
+    pub(crate) keys: AtomicI64,
+    pub(crate) bytes: AtomicI64,
     /// The keys and bytes after the last complete entry.
-    pub(super) published: Mutex<(i64, i64)>,
+    pub(crate) published: Mutex<(i64, i64)>,
     refused: AtomicI64,
 }
 
 impl Limit {
+    /// Shows the current keys and bytes in reports. To be called at the end of an entry.
+    pub(crate) fn publish_usage(&self) {
+        let used = &self.used;
+        *used.published.lock() = (used.keys.load(Relaxed), used.bytes.load(Relaxed));
+    }
+
     pub fn subject(&self) -> Subject<'_> {
         Subject::of(&self.setting)
     }
 
     #[inline]
-    pub(super) fn has_capacity(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.setting.user.is_empty() && (self.allowed.keys > 0 || self.allowed.bytes > 0)
     }
 
@@ -100,7 +108,7 @@ impl Limit {
         (writes > 0 || reads > 0 || throughput > 0).then(|| self.used.meter.lock())
     }
 
-    pub(super) fn exceeded(&self, allowed: String, when: String) -> Exceeded {
+    pub(crate) fn exceeded(&self, allowed: String, when: String) -> Exceeded {
         Exceeded { limit: self.setting.clone().into(), allowed, when }
     }
 
@@ -181,7 +189,7 @@ impl LimitTable {
                 used,
             };
             if limit.has_capacity() && !old.is_some_and(Limit::has_capacity) {
-                capacity::count_all(&limit, index);
+                count_all(&limit, index);
             }
             table.prefixes += usize::from(setting.user.is_empty());
             table.has_capacity |= limit.has_capacity();
@@ -339,6 +347,20 @@ impl LimitTable {
             limit.watches.fetch_add(change, Relaxed);
         }
     }
+}
+
+fn count_all(limit: &Limit, index: &Index) {
+    let (prefix, (mut keys, mut bytes)) = (&*limit.setting.prefix, (0, 0));
+    let end = prefix_end(prefix);
+    let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let _ = index.for_each_range(Bound::Included(prefix), to, |_, entry| {
+        keys += i64::from(entry.is_live());
+        bytes += entry.newest.put_bytes().cast_signed();
+        ControlFlow::Continue(())
+    });
+    limit.used.keys.store(keys, Relaxed);
+    limit.used.bytes.store(bytes, Relaxed);
+    limit.publish_usage();
 }
 
 #[cfg(test)]

@@ -21,9 +21,9 @@ use super::crc::Sum;
 use super::stored_record::StoredRecord;
 
 /// The largest block. A smaller one takes more memory, a larger one more time when one of its records is dropped.
-pub(super) const BLOCK_RECORDS: u32 = 128;
+pub(crate) const BLOCK_RECORDS: u32 = 128;
 /// A block with so many bytes gets no more records, and is not joined with others.
-pub(super) const BLOCK_BYTES: u64 = 64 << 10;
+pub(crate) const BLOCK_BYTES: u64 = 64 << 10;
 
 /// The blocks, in revision order.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl BlockSums {
     }
 
     /// Adds a record above all others.
-    pub(super) fn push(&mut self, record: &StoredRecord) {
+    pub(crate) fn push(&mut self, record: &StoredRecord) {
         if self
             .open
             .is_some_and(|(_, sum)| sum.records >= BLOCK_RECORDS || sum.bytes >= BLOCK_BYTES)
@@ -125,7 +125,7 @@ impl BlockSums {
     }
 
     /// Replaces the content of a block by the records that are left of it.
-    pub(super) fn replace(&mut self, block: usize, records: &[StoredRecord]) {
+    pub(crate) fn replace(&mut self, block: usize, records: &[StoredRecord]) {
         let block = &mut self.blocks[block];
         *block = Block::new(block.first, &RunningSum::of(records));
     }
@@ -191,7 +191,7 @@ pub(crate) struct RunningSum {
 }
 
 impl RunningSum {
-    pub(super) fn of(records: &[StoredRecord]) -> Self {
+    pub(crate) fn of(records: &[StoredRecord]) -> Self {
         let mut sum = RunningSum::default();
         for record in records {
             sum.add(record);
@@ -203,7 +203,7 @@ impl RunningSum {
         self.bytes == 0
     }
 
-    pub(super) fn add(&mut self, record: &StoredRecord) {
+    pub(crate) fn add(&mut self, record: &StoredRecord) {
         self.crc = record.sum.append_to(self.crc);
         self.bytes += (record.record_key().as_bytes().len() + record.len) as u64;
         self.records = self.records.saturating_add(1);

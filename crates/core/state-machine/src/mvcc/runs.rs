@@ -13,18 +13,18 @@ use std::collections::VecDeque;
 use super::Revision;
 use super::block_sums::{BLOCK_BYTES, BLOCK_RECORDS, Part, RunningSum};
 use super::crc::Sum;
-use super::hash::empty_hash;
 use super::index::Version;
+use super::recent_hashes::empty_hash;
 use super::stored_record::{SLICE_BYTES, StoredRecord, read_slice};
 use crate::backend::{Backend, Failure};
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Run {
-    pub(super) first: Revision,
+pub(crate) struct Run {
+    pub(crate) first: Revision,
     /// Above the last record, and not above the record that follows it.
-    pub(super) end: Revision,
-    pub(super) records: u32,
-    pub(super) bytes: u32,
+    pub(crate) end: Revision,
+    pub(crate) records: u32,
+    pub(crate) bytes: u32,
 }
 
 /// Divides the records that a start reads into candidates for runs.
@@ -76,7 +76,7 @@ pub(crate) struct Runs {
 
 impl Runs {
     /// The next run from `from` on that lies wholly before `end`, and on one side of `boundary`.
-    pub(super) fn peek(
+    pub(crate) fn peek(
         &mut self,
         from: Revision,
         boundary: Revision,
@@ -91,30 +91,30 @@ impl Runs {
     }
 
     /// Skips the run that [`peek`](Self::peek) has returned.
-    pub(super) fn skip(&mut self) -> Part {
+    pub(crate) fn skip(&mut self) -> Part {
         let position =
             u32::try_from(self.skipped.len()).expect("fewer than 2^32 runs fit in memory");
         self.skipped.push((self.ahead.pop_front().expect("a run was peeked"), None));
         Part::Run(position)
     }
 
-    pub(super) fn has_skipped(&self) -> bool {
+    pub(crate) fn has_skipped(&self) -> bool {
         !self.skipped.is_empty()
     }
 
     /// Whether the record of this revision is in a skipped run.
-    pub(super) fn is_skipped(&self, revision: Revision) -> bool {
+    pub(crate) fn is_skipped(&self, revision: Revision) -> bool {
         let position = self.skipped.partition_point(|(run, _)| run.end <= revision);
         self.skipped.get(position).is_some_and(|(run, _)| run.first <= revision)
     }
 
     /// Whether all skipped runs have their sums.
-    pub(super) fn is_summed(&self) -> bool {
+    pub(crate) fn is_summed(&self) -> bool {
         self.summed == self.skipped.len()
     }
 
     /// Reads and sums skipped runs of about `limit` records.
-    pub(super) fn sum_slice(&mut self, backend: &dyn Backend, limit: usize) -> Result<(), Failure> {
+    pub(crate) fn sum_slice(&mut self, backend: &dyn Backend, limit: usize) -> Result<(), Failure> {
         let (mut records, mut bytes) = (0, 0);
         while let Some(&(run, sum)) = self.skipped.get(self.summed)
             && records < limit
@@ -132,14 +132,14 @@ impl Runs {
     }
 
     /// Sums a skipped run whose records were read.
-    pub(super) fn set_sum(&mut self, position: usize, records: &[StoredRecord]) {
+    pub(crate) fn set_sum(&mut self, position: usize, records: &[StoredRecord]) {
         let (run, sum) = &mut self.skipped[position];
         debug_assert_eq!(records.len(), run.records as usize, "a run is summed while it is whole");
         *sum = Some(RunningSum::of(records).sum());
     }
 
     /// The sum of a part. All skipped runs must be summed.
-    pub(super) fn sum(&self, part: Part) -> Sum {
+    pub(crate) fn sum(&self, part: Part) -> Sum {
         match part {
             Part::Sum(sum) => sum,
             Part::Run(position) => self.skipped[position as usize].1.expect("the runs are summed"),
@@ -147,7 +147,7 @@ impl Runs {
     }
 
     /// Frees the skipped runs. No [`Part`] may refer to them any more.
-    pub(super) fn forget_skipped(&mut self) {
+    pub(crate) fn forget_skipped(&mut self) {
         (self.skipped, self.summed) = (Vec::new(), 0);
         self.ahead.shrink_to_fit();
     }
@@ -155,34 +155,34 @@ impl Runs {
 
 /// The input of a hash: records and skipped runs, in revision order.
 #[derive(Debug, Default)]
-pub(super) struct Parts {
+pub(crate) struct Parts {
     closed: Vec<Part>,
     /// The records after the last part.
     open: RunningSum,
 }
 
 impl Parts {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.closed.is_empty() && self.open.is_empty()
     }
 
-    pub(super) fn add(&mut self, record: &StoredRecord) {
+    pub(crate) fn add(&mut self, record: &StoredRecord) {
         self.open.add(record);
     }
 
-    pub(super) fn push(&mut self, part: Part) {
+    pub(crate) fn push(&mut self, part: Part) {
         if !self.open.is_empty() {
             self.closed.push(Part::Sum(std::mem::take(&mut self.open).sum()));
         }
         self.closed.push(part);
     }
 
-    pub(super) fn prepend(&mut self, parts: impl Iterator<Item = Part>) {
+    pub(crate) fn prepend(&mut self, parts: impl Iterator<Item = Part>) {
         self.closed.splice(..0, parts);
     }
 
     /// All skipped runs must be summed.
-    pub(super) fn hash(&self, runs: &Runs) -> u32 {
+    pub(crate) fn hash(&self, runs: &Runs) -> u32 {
         let sums = self.closed.iter().map(|part| runs.sum(*part)).chain([self.open.sum()]);
         sums.fold(empty_hash(), |crc, sum| sum.append_to(crc))
     }

@@ -10,22 +10,22 @@ use super::{Record, RecordKey, Revision, encoded_key};
 use crate::backend::{Backend, Failure};
 
 /// Bytes that one slice of records may have before it ends early.
-pub(super) const SLICE_BYTES: usize = 4 << 20;
+pub(crate) const SLICE_BYTES: usize = 4 << 20;
 
 /// A record without its value.
 #[derive(Debug)]
-pub(super) struct StoredRecord {
-    pub(super) version: Version,
-    pub(super) key: Vec<u8>,
+pub(crate) struct StoredRecord {
+    pub(crate) version: Version,
+    pub(crate) key: Vec<u8>,
     /// The length of the encoded `KeyValue`.
-    pub(super) len: usize,
+    pub(crate) len: usize,
     /// The record's part of a hash: its record key, followed by its `KeyValue`.
-    pub(super) sum: Sum,
+    pub(crate) sum: Sum,
 }
 
 impl StoredRecord {
     /// `whole` has the length and the CRC of the `KeyValue`, if `kv` lacks the value.
-    pub(super) fn new(
+    pub(crate) fn new(
         revision: Revision,
         is_tombstone: bool,
         kv: &[u8],
@@ -45,7 +45,7 @@ impl StoredRecord {
         }
     }
 
-    pub(super) fn record_key(&self) -> RecordKey {
+    pub(crate) fn record_key(&self) -> RecordKey {
         self.version.record_key()
     }
 }
@@ -57,17 +57,17 @@ impl From<&Record> for StoredRecord {
 }
 
 /// The total length of the records.
-pub(super) fn bytes_of(records: &[StoredRecord]) -> usize {
+pub(crate) fn bytes_of(records: &[StoredRecord]) -> usize {
     records.iter().map(|record| record.len).sum()
 }
 
 /// A bound above all records of a main revision, and below those of the next one.
-pub(super) fn end_of(main: i64) -> Revision {
+pub(crate) fn end_of(main: i64) -> Revision {
     Revision::new(main, i64::MAX)
 }
 
 /// Reads up to `limit` records of `from..end`. Returns them, and whether that was all.
-pub(super) fn read_slice(
+pub(crate) fn read_slice(
     backend: &dyn Backend,
     from: Revision,
     end: Revision,

@@ -10,12 +10,14 @@ use prost::Message;
 use retcd_api::mvccpb::{Event, KeyValue, event::EventType};
 use retcd_api::retcdpb::{ChangesRequest, ChangesResponse};
 
-use super::{Pinned, ReadError, Reader};
+use super::Reader;
 use crate::backend::Failure;
 use crate::mvcc::Revision;
 use crate::mvcc::index::{Entry, Version};
-use crate::mvcc::range::read_revision;
-use crate::mvcc::scan::ScanError;
+use crate::operations::pinned::Pinned;
+use crate::operations::range::read_revision;
+use crate::operations::scan::ScanError;
+use crate::outcome::ReadError;
 
 /// The keys that one call visits: some tens of milliseconds of work.
 const KEYS_MAX: usize = 1_000_000;

@@ -4,8 +4,9 @@ use std::ops::ControlFlow;
 
 use retcd_api::retcdpb::HistoryRequest;
 
-use super::{ReadError, Reader};
+use super::Reader;
 use crate::mvcc::Revision;
+use crate::outcome::ReadError;
 
 /// The keys whose tombstones are collected at a time.
 const KEYS_MAX: usize = 10_000;

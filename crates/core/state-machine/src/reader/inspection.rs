@@ -15,11 +15,13 @@ use retcd_api::retcdpb::{
     Usage, UsageRequest, UsageResponse,
 };
 
-use super::{Pinned, ReadError, Reader};
+use super::Reader;
 use crate::backend::Failure;
 use crate::mvcc::Revision;
 use crate::mvcc::index::{Entry, Version};
-use crate::mvcc::scan::ScanError;
+use crate::operations::pinned::Pinned;
+use crate::operations::scan::ScanError;
+use crate::outcome::ReadError;
 use crate::stamps;
 use crate::store::{SLICE, Store};
 
@@ -72,8 +74,8 @@ impl Reader {
     /// Whether [`Reader::children`] may visit so much that it should not run on a thread that others wait for.
     pub fn is_long_children(&self, request: &ChildrenRequest) -> bool {
         // Each name takes two lookups, and deleted keys are passed one by one.
-        2 * limit(request.limit, 1000) as u64 > crate::mvcc::LONG_KEYS
-            || old_versions(&self.shared.store.read()) > crate::mvcc::LONG_KEYS
+        2 * limit(request.limit, 1000) as u64 > crate::operations::LONG_KEYS
+            || old_versions(&self.shared.store.read()) > crate::operations::LONG_KEYS
     }
 
     /// What the keys below a prefix take, by their names. Visits every version of every key.
@@ -104,7 +106,7 @@ impl Reader {
         let to = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
         let store = self.shared.store.read();
         let keys = store.index.count_range(Bound::Included(&request.prefix), to);
-        keys + old_versions(&store) > crate::mvcc::LONG_KEYS
+        keys + old_versions(&store) > crate::operations::LONG_KEYS
     }
 
     /// The versions of a key that a read can still see, the newest first.

@@ -7,8 +7,8 @@ use parking_lot::RwLockReadGuard;
 use retcd_api::etcdserverpb as pb;
 
 use super::Reader;
-use crate::limits::{Exceeded, LimitTable, capacity};
-use crate::mvcc::txn;
+use crate::limits::{Exceeded, LimitTable};
+use crate::operations::{capacity, txn};
 use crate::rules::LIMITS_LEVEL;
 
 /// # Limits

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use retcd_api::mvccpb::KeyValue;
 use retcd_api::retcdpb::{HistoryRequest, Lock, LocksRequest, LocksResponse, Stamp};
 
+use super::Reader;
 use super::inspection::{ANSWER_BYTES, limit};
-use super::{ReadError, Reader};
+use crate::outcome::ReadError;
 
 /// At most this much of a holder's value is returned.
 const HOLDER_BYTES: usize = 256;

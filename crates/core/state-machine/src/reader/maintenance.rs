@@ -4,10 +4,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{ReadError, Reader};
+use super::Reader;
 use crate::backend::{Batch, Failure};
 use crate::flush::Flush;
-use crate::mvcc::{CompactionStep, HashKv, Revision};
+use crate::mvcc::{HashKv, Revision};
+use crate::operations::CompactionStep;
+use crate::outcome::ReadError;
 use crate::stamps::{self, Stamp};
 use crate::store::SLICE;
 
@@ -111,7 +113,7 @@ impl Reader {
     pub fn hash_kv_in_slices(
         &self,
         revision: i64,
-        on_slice: crate::mvcc::OnSlice<'_>,
+        on_slice: crate::operations::OnSlice<'_>,
     ) -> Result<Option<HashKv>, ReadError> {
         self.shared.hash_kv(revision, on_slice)
     }

@@ -4,6 +4,7 @@
 //! synced, and when the revision is not below its start revision. Since it goes through the same buffer as the events,
 //! it is true at its place in the stream.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::WatchResponse;
@@ -11,6 +12,7 @@ use retcd_mutants::{Mutant, checks_invariants, is_on};
 
 use super::History;
 use super::hub::Hub;
+use super::prompts::{GAP, Prompts, Topic};
 use super::requests::NO_WATCH_ID;
 use super::watcher::{State, Watcher};
 use crate::backend::Failure;
@@ -107,5 +109,51 @@ impl Hub {
         }
         let response = WatchResponse { watch_id, ..Default::default() };
         self.put_control(stream, self.next_revision - 1, history, response);
+    }
+}
+
+impl Hub {
+    /// The topics for which [`Hub::note_read`] has an effect, if they are others than at the last call.
+    pub fn changed_topics(&mut self) -> Option<BTreeSet<Topic>> {
+        let topics = self.prompts.by_topic.iter().map(|(topic, _)| *topic);
+        std::mem::take(&mut self.prompts.has_changed).then(|| topics.collect())
+    }
+
+    /// Takes a linearizable read that has returned `revision`, at any member. Call [`Hub::advance`]
+    /// next; [`Hub::notify_progress`] has work then.
+    pub fn note_read(&mut self, topic: Topic, revision: i64) {
+        let Prompts { by_watcher, by_topic, awaited, .. } = &mut self.prompts;
+        for (_, watcher) in by_topic.range((topic, 0)..=(topic, u32::MAX)) {
+            if by_watcher[watcher].revision < revision {
+                let awaited = awaited.entry(*watcher).or_default();
+                *awaited = revision.max(*awaited);
+            }
+        }
+    }
+
+    /// When the next prompt notification is due. Not for a revision that the hub has not reached: it may be due after an
+    /// [`advance`](Hub::advance).
+    pub fn next_prompt(&self) -> Option<Duration> {
+        self.prompts.due(self.next_revision - 1).map(|(_, due)| due).min()
+    }
+
+    /// Sends those that are due. A watcher that lags gets none: its client has to request it.
+    pub(super) fn send_prompts(&mut self, now: Duration, history: &impl History) {
+        let revision = self.next_revision - 1;
+        let due = self.prompts.due(revision).filter(|(_, due)| *due <= now);
+        for (watcher, _) in due.collect::<Vec<_>>() {
+            if self.is_up_to_date(watcher) {
+                let (stream, watch_id) =
+                    (self.watchers[watcher].stream, self.watchers[watcher].watch_id);
+                self.put_progress(stream, watch_id, history);
+            }
+            let Prompts { by_watcher, awaited, .. } = &mut self.prompts;
+            if let Some(prompted) = by_watcher.get_mut(&watcher) {
+                (prompted.revision, prompted.not_before) = (revision, now.saturating_add(GAP));
+            }
+            if awaited[&watcher] <= revision {
+                awaited.remove(&watcher);
+            }
+        }
     }
 }

@@ -10,11 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::History;
-use super::hub::Hub;
-
 /// The least time between two prompt notifications of a watcher.
-const GAP: Duration = Duration::from_millis(5);
+pub(super) const GAP: Duration = Duration::from_millis(5);
 /// Watchers of one hub that take part. Further ones get progress on request only.
 const WATCHERS_MAX: usize = 1024;
 
@@ -31,19 +28,19 @@ impl Topic {
 /// The watchers that take part.
 #[derive(Debug, Default)]
 pub(super) struct Prompts {
-    by_watcher: BTreeMap<u32, Prompted>,
-    by_topic: BTreeSet<(Topic, u32)>,
+    pub(super) by_watcher: BTreeMap<u32, Prompted>,
+    pub(super) by_topic: BTreeSet<(Topic, u32)>,
     /// Watchers that have to be notified, and the revision that a read has returned.
-    awaited: BTreeMap<u32, i64>,
-    has_changed: bool,
+    pub(super) awaited: BTreeMap<u32, i64>,
+    pub(super) has_changed: bool,
 }
 
 #[derive(Debug)]
-struct Prompted {
-    topic: Topic,
+pub(super) struct Prompted {
+    pub(super) topic: Topic,
     /// Of the last prompt notification.
-    revision: i64,
-    not_before: Duration,
+    pub(super) revision: i64,
+    pub(super) not_before: Duration,
 }
 
 impl Prompts {
@@ -70,55 +67,9 @@ impl Prompts {
     }
 
     /// The watchers that wait and do not know `revision`, each with the time from which on it may be notified.
-    fn due(&self, revision: i64) -> impl Iterator<Item = (u32, Duration)> {
+    pub(super) fn due(&self, revision: i64) -> impl Iterator<Item = (u32, Duration)> {
         let awaited = self.awaited.keys().map(|watcher| (*watcher, &self.by_watcher[watcher]));
         let lagging = awaited.filter(move |(_, prompted)| prompted.revision < revision);
         lagging.map(|(watcher, prompted)| (watcher, prompted.not_before))
-    }
-}
-
-impl Hub {
-    /// The topics for which [`Hub::note_read`] has an effect, if they are others than at the last call.
-    pub fn changed_topics(&mut self) -> Option<BTreeSet<Topic>> {
-        let topics = self.prompts.by_topic.iter().map(|(topic, _)| *topic);
-        std::mem::take(&mut self.prompts.has_changed).then(|| topics.collect())
-    }
-
-    /// Takes a linearizable read that has returned `revision`, at any member. Call [`Hub::advance`]
-    /// next; [`Hub::notify_progress`] has work then.
-    pub fn note_read(&mut self, topic: Topic, revision: i64) {
-        let Prompts { by_watcher, by_topic, awaited, .. } = &mut self.prompts;
-        for (_, watcher) in by_topic.range((topic, 0)..=(topic, u32::MAX)) {
-            if by_watcher[watcher].revision < revision {
-                let awaited = awaited.entry(*watcher).or_default();
-                *awaited = revision.max(*awaited);
-            }
-        }
-    }
-
-    /// When the next prompt notification is due. Not for a revision that the hub has not reached: it may be due after an
-    /// [`advance`](Hub::advance).
-    pub fn next_prompt(&self) -> Option<Duration> {
-        self.prompts.due(self.next_revision - 1).map(|(_, due)| due).min()
-    }
-
-    /// Sends those that are due. A watcher that lags gets none: its client has to request it.
-    pub(super) fn send_prompts(&mut self, now: Duration, history: &impl History) {
-        let revision = self.next_revision - 1;
-        let due = self.prompts.due(revision).filter(|(_, due)| *due <= now);
-        for (watcher, _) in due.collect::<Vec<_>>() {
-            if self.is_up_to_date(watcher) {
-                let (stream, watch_id) =
-                    (self.watchers[watcher].stream, self.watchers[watcher].watch_id);
-                self.put_progress(stream, watch_id, history);
-            }
-            let Prompts { by_watcher, awaited, .. } = &mut self.prompts;
-            if let Some(prompted) = by_watcher.get_mut(&watcher) {
-                (prompted.revision, prompted.not_before) = (revision, now.saturating_add(GAP));
-            }
-            if awaited[&watcher] <= revision {
-                awaited.remove(&watcher);
-            }
-        }
     }
 }

@@ -3,7 +3,7 @@
 use retcd_backup::Shortfall;
 use retcd_backup::restore::prove;
 use retcd_state_machine::backend::{Batch, Change};
-use retcd_state_machine::mvcc::CompactionStep;
+use retcd_state_machine::operations::CompactionStep;
 use retcd_state_machine::schema::Bucket;
 
 use super::*;

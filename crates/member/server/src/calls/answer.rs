@@ -8,7 +8,7 @@ use futures_util::{Stream, TryStreamExt, stream};
 use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_http_server::memory_budget::Reservation;
-use retcd_state_machine::mvcc::Pieces;
+use retcd_state_machine::operations::Pieces;
 use retcd_state_machine::{ReadError, Response};
 
 use super::header::HeaderKind;

@@ -2,7 +2,7 @@
 //!
 //! A read that visits many keys runs on a blocking thread, a few at a time, so that it does not stall the client thread. An answer
 //! above [`WHOLE_BYTES`] is not built in memory: its length is sent first, and its pieces are read from the store when the
-//! connection can send more ([`retcd_state_machine::mvcc::Pieces`]).
+//! connection can send more ([`retcd_state_machine::operations::Pieces`]).
 //!
 //! A read reserves its memory before it takes records from the disk. If the budget is used up, the
 //! call waits and holds nothing, and then reads again.
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_http_server::memory_budget::{Reservation, SMALL_BYTES, Use};
-use retcd_state_machine::mvcc::{self, LONG_KEYS, Limits};
+use retcd_state_machine::operations::{self, LONG_KEYS, Limits};
 use retcd_state_machine::{ReadError, Reader};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -66,7 +66,7 @@ impl LargeAnswers {
         read: F,
     ) -> Result<Answer, RpcError>
     where
-        F: Fn(&Reader, Limits) -> Result<mvcc::Answer, ReadError> + Send + Sync + 'static,
+        F: Fn(&Reader, Limits) -> Result<operations::Answer, ReadError> + Send + Sync + 'static,
     {
         let mut needed = 0;
         if keys <= LONG_KEYS {
@@ -87,7 +87,7 @@ impl LargeAnswers {
         read: Arc<F>,
     ) -> Result<Answer, RpcError>
     where
-        F: Fn(&Reader, Limits) -> Result<mvcc::Answer, ReadError> + Send + Sync + 'static,
+        F: Fn(&Reader, Limits) -> Result<operations::Answer, ReadError> + Send + Sync + 'static,
     {
         let (memory, time_limit) = (self.local.memory(), self.disk_reads.timeout());
         let mut deadline = None;
@@ -164,11 +164,11 @@ impl LargeAnswers {
     /// dropped. `held` is the reservation of the read.
     fn conclude(
         &self,
-        result: Result<mvcc::Answer, ReadError>,
+        result: Result<operations::Answer, ReadError>,
         held: Option<Reservation>,
     ) -> Result<Attempt, RpcError> {
         let memory = self.local.memory();
-        let mvcc::Answer { revision, body, rest } = match result {
+        let operations::Answer { revision, body, rest } = match result {
             Ok(answer) => answer,
             Err(ReadError::NeedsDisk) => return Ok(Attempt::Needs(0)),
             Err(ReadError::TooLarge(bytes)) if as_size(bytes) <= memory.limit() / 2 => {

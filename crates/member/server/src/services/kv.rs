@@ -17,7 +17,7 @@ use retcd_http_server::grpc::{FRAME_PREFIX_BYTES, MessageStream, Metadata, frame
 use retcd_http_server::memory_budget::{Reservation, SMALL_BYTES, Use};
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::limits::Call;
-use retcd_state_machine::mvcc::{self, Chunk};
+use retcd_state_machine::operations::{self, Chunk};
 use retcd_state_machine::watch::Topic;
 use retcd_state_machine::{Reader, Response, check};
 
@@ -277,7 +277,7 @@ fn chunks(services: &Services, request: &pb::RangeRequest) -> Result<Chunks, Rpc
     let bytes_max = (memory.largest_request() / 4).min(CHUNK_BYTES_MAX);
     let range = services.reader.range_stream(request, usual_bytes, bytes_max);
     let range = range.map_err(|error| services.node.failures.read_error(error))?;
-    let next = move |mut range: mvcc::RangeStream| {
+    let next = move |mut range: operations::RangeStream| {
         let (memory, disk_reads) = (memory.clone(), disk_reads.clone());
         async move {
             let deadline = tokio::time::Instant::now() + disk_reads.timeout();

@@ -6,7 +6,7 @@ use retcd_api::error::RpcError;
 use retcd_api::retcdpb::DecodeRequest;
 use retcd_http_server::grpc::Metadata;
 use retcd_state_machine::limits::Call;
-use retcd_state_machine::{Reader, mvcc};
+use retcd_state_machine::{Reader, operations};
 
 use super::Services;
 use crate::calls::metering::{self, Demand};
@@ -26,7 +26,7 @@ pub(super) async fn decode(
     let work = move |reader: &Reader, _| {
         let _permit = &permit;
         let body = retcd_values::decode(&request).encode_to_vec();
-        Ok(mvcc::Answer { revision: reader.revision(), body, rest: None })
+        Ok(operations::Answer { revision: reader.revision(), body, rest: None })
     };
     Ok(meters.counted(
         &services.calls,

@@ -7,7 +7,8 @@ use prost::Message;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request;
 use retcd_state_machine::backend::Backend;
-use retcd_state_machine::mvcc::{CompactionStep, RecordKey, Revision, encoded_key};
+use retcd_state_machine::mvcc::{RecordKey, Revision, encoded_key};
+use retcd_state_machine::operations::CompactionStep;
 use retcd_state_machine::schema::{Bucket, meta};
 use retcd_state_machine::{Config, Reader, StateMachine};
 

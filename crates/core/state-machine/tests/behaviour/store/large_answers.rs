@@ -7,7 +7,7 @@ use prost::Message;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use retcd_api::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestRange};
-use retcd_state_machine::mvcc::{Answer, CompactionStep, Limits, Pieces};
+use retcd_state_machine::operations::{Answer, CompactionStep, Limits, Pieces};
 use retcd_state_machine::{Config, ReadError, Rejection, Response};
 
 use super::member::{Member, request};

@@ -8,7 +8,7 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{ConfChange, ConfState, Entry, EntryType};
 use retcd_state_machine::auth::Identity;
 use retcd_state_machine::backend::{Backend, MemoryBackend};
-use retcd_state_machine::mvcc::CompactionStep;
+use retcd_state_machine::operations::CompactionStep;
 use retcd_state_machine::{Applied, Config, Reader, Rejection, Response, StateMachine};
 
 pub(crate) struct Member {

@@ -12,7 +12,7 @@ use retcd_api::etcdserverpb::{self as pb, InternalRaftRequest, RequestHeader};
 use retcd_api::membershippb::ClusterMemberAttrSetRequest;
 use retcd_api::raftpb::Entry;
 use retcd_state_machine::backend::{Backend, MemoryBackend, Size};
-use retcd_state_machine::mvcc::CompactionStep;
+use retcd_state_machine::operations::CompactionStep;
 use retcd_state_machine::schema::Bucket;
 use retcd_state_machine::state_hash::state_hash;
 use retcd_state_machine::{Config, StateMachine};

@@ -2,12 +2,12 @@
 
 use retcd_api::etcdserverpb::RangeRequest;
 
-use super::key_range::KeyRange;
-use super::kv;
+use super::pinned::Pinned;
 use super::range::Query;
 use super::scan::{Projection, Scan, ScanError, View, decode};
-use crate::machine::Response;
-use crate::reader::{Pinned, ReadError};
+use crate::mvcc::KeyRange;
+use crate::mvcc::kv;
+use crate::outcome::{ReadError, Response};
 
 /// Keys of the first chunk; later ones adapt to their size.
 const FIRST_CHUNK: usize = 10;

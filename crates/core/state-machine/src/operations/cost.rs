@@ -6,10 +6,10 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request;
 use retcd_btree::{Key, Summary, Visitor, Weight};
 
-use super::KeyRange;
-use super::index::Entry;
 use super::range::Query;
 use super::scan::bounds;
+use crate::mvcc::KeyRange;
+use crate::mvcc::index::Entry;
 use crate::store::Store;
 
 /// A request that visits more keys takes longer than a millisecond. It must not run on a thread that others wait for.

@@ -4,35 +4,18 @@
 //! a prefix that is over its limit can be cleaned up.
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use retcd_api::etcdserverpb::{DeleteRangeRequest, PutRequest};
-use retcd_api::prefix_end;
 
-use super::{Exceeded, Limit, LimitTable};
-use crate::mvcc::index::Index;
-use crate::mvcc::scan::bounds;
+use super::scan::bounds;
+use crate::limits::{Exceeded, Limit, LimitTable};
 use crate::mvcc::{KeyRange, KeyValue};
 use crate::store::Store;
 
 /// More than a stored version has beside its key and value.
 const OVERHEAD_BYTES_MAX: usize = 64;
-
-pub(super) fn count_all(limit: &Limit, index: &Index) {
-    let (prefix, (mut keys, mut bytes)) = (&*limit.setting.prefix, (0, 0));
-    let end = prefix_end(prefix);
-    let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let _ = index.for_each_range(Bound::Included(prefix), to, |_, entry| {
-        keys += i64::from(entry.is_live());
-        bytes += entry.newest.put_bytes().cast_signed();
-        ControlFlow::Continue(())
-    });
-    limit.used.keys.store(keys, Relaxed);
-    limit.used.bytes.store(bytes, Relaxed);
-    limit.publish_usage();
-}
 
 /// The newest version of a key had `before` bytes, and now has `after`; 0 for none.
 #[inline]
@@ -58,12 +41,6 @@ pub(crate) fn count(
 }
 
 impl Limit {
-    /// Shows the current keys and bytes in reports. To be called at the end of an entry.
-    pub(crate) fn publish_usage(&self) {
-        let used = &self.used;
-        *used.published.lock() = (used.keys.load(Relaxed), used.bytes.load(Relaxed));
-    }
-
     /// Whether so many puts, with keys and values of so many bytes, may not fit. Needs no look at the keys.
     #[inline]
     pub fn is_near_capacity(&self, puts: usize, bytes: usize) -> bool {

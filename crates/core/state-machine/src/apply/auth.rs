@@ -5,40 +5,10 @@ use std::sync::Arc;
 use prost::Message;
 use retcd_api::etcdserverpb as pb;
 
-use super::{Action, Changes};
 use crate::apply::Applier;
-use crate::machine::Response;
+use crate::auth::Changes;
+use crate::outcome::Response;
 use crate::rejection::Rejection;
-
-/// The action that a request about authentication must be permitted. `None` for all other requests, and for those that
-/// every caller may make.
-pub(crate) fn required_action(request: &pb::InternalRaftRequest) -> Option<Action<'_>> {
-    if let Some(get) = &request.auth_user_get {
-        return Some(Action::ReadUser(&get.name));
-    }
-    if let Some(get) = &request.auth_role_get {
-        return Some(Action::ReadRole(&get.role));
-    }
-    let administers = changes_permissions(request)
-        || request.auth_user_list.is_some()
-        || request.auth_role_list.is_some();
-    administers.then_some(Action::Administer)
-}
-
-/// Whether a request changes users or roles, or switches authentication on or off.
-pub(crate) fn changes_permissions(request: &pb::InternalRaftRequest) -> bool {
-    request.auth_enable.is_some()
-        || request.auth_disable.is_some()
-        || request.auth_user_add.is_some()
-        || request.auth_user_delete.is_some()
-        || request.auth_user_change_password.is_some()
-        || request.auth_user_grant_role.is_some()
-        || request.auth_user_revoke_role.is_some()
-        || request.auth_role_add.is_some()
-        || request.auth_role_delete.is_some()
-        || request.auth_role_grant_permission.is_some()
-        || request.auth_role_revoke_permission.is_some()
-}
 
 impl Applier<'_, '_> {
     /// Executes a request about authentication; `None` when it is another request.

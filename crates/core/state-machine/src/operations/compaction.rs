@@ -18,22 +18,22 @@
 //! Every compaction has a hash, over the old records that it keeps and all new ones. The hash is published once
 //! the skipped runs are summed; no compaction waits for that.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 
-use super::block_sums::{BlockSums, Part};
-use super::hash::{HashKv, Hashes};
-use super::index::{Dropped, Version};
-use super::runs::{Parts, Runs};
-use super::stored_record::{SLICE_BYTES, StoredRecord, bytes_of, end_of, read_slice};
-use super::{KeyValue, RecordKey, Revision};
 use crate::backend::{Backend, Batch, Failure};
 use crate::flush::meta_change;
+use crate::mvcc::block_sums::Part;
+use crate::mvcc::compaction_queue::{Job, Next, Progress};
+use crate::mvcc::index::{Dropped, Version};
+use crate::mvcc::recent_hashes::{HashKv, Hashes};
+use crate::mvcc::stored_record::{SLICE_BYTES, StoredRecord, bytes_of, end_of, read_slice};
+use crate::mvcc::{KeyValue, RecordKey, Revision};
 use crate::schema::meta;
+use crate::shared::Shared;
 use crate::stamps;
-use crate::store::{Shared, Store};
+use crate::store::Store;
 
 /// Index entries that are changed under one lock, while readers and the writer wait.
 const CHANGES: usize = 32;
@@ -50,96 +50,6 @@ pub enum CompactionStep {
     Held,
     /// To be committed before the next call.
     Work(Batch),
-}
-
-/// The accepted compactions that are not finished, oldest first.
-#[derive(Debug)]
-pub(crate) struct Compactions {
-    jobs: VecDeque<Job>,
-    finished: i64,
-    /// Locked before the store, by the storage thread and by a hash that needs the sums of runs.
-    progress: Arc<Mutex<Progress>>,
-}
-
-/// One accepted compaction.
-#[derive(Debug, Clone, Copy)]
-struct Job {
-    target: i64,
-    /// The compaction before; -1 when there was none.
-    previous: i64,
-    /// Everything up to this entry must be flushed first.
-    applied_index: u64,
-    /// Whether every record since the compaction before is still there to be hashed.
-    is_hash_complete: bool,
-}
-
-/// How far the first job is, and what it leaves to the next ones.
-#[derive(Debug, Default)]
-struct Progress {
-    next: Next,
-    /// Of all records above the previous compaction.
-    new_records: Parts,
-    /// Those to drop at the end.
-    tombstones: VecDeque<Revision>,
-    /// The last batch was handed out; by the next call it is on disk.
-    is_done: bool,
-    sums: BlockSums,
-    runs: Runs,
-    /// The hashes of finished compactions that wait for the sums of runs, oldest first. Their field `hash` is not set.
-    pending_hashes: VecDeque<(HashKv, Parts)>,
-}
-
-/// What the next slice is made of.
-#[derive(Debug, Clone, Copy)]
-enum Next {
-    /// New records from this revision on.
-    New(Revision),
-    /// Old records from this block on.
-    Old(usize),
-    Tombstones,
-}
-
-impl Default for Next {
-    fn default() -> Self {
-        Next::New(Revision::default())
-    }
-}
-
-impl Compactions {
-    pub(crate) fn new(finished: i64, runs: Runs) -> Self {
-        let progress = Arc::new(Mutex::new(Progress { runs, ..Progress::default() }));
-        Compactions { jobs: VecDeque::new(), finished, progress }
-    }
-
-    /// Queues the work of a compaction that follows the one at `previous`. They run in order, so no record above
-    /// `previous` is deleted before this one begins.
-    pub(crate) fn push(&mut self, target: i64, previous: i64, applied_index: u64) {
-        self.jobs.push_back(Job { target, previous, applied_index, is_hash_complete: true });
-    }
-
-    /// Queues a compaction that a restart interrupted. Some records may be deleted already, so it gives no hash.
-    pub(crate) fn resume(&mut self, target: i64) {
-        let previous = self.finished;
-        self.jobs.push_back(Job { target, previous, applied_index: 0, is_hash_complete: false });
-    }
-
-    pub(crate) fn finished(&self) -> i64 {
-        self.finished
-    }
-}
-
-impl Progress {
-    /// What follows when all new records were read, and the blocks before this one. `None`: nothing.
-    fn after(&self, block: usize) -> Option<Next> {
-        let old = self.sums.next_superseded(block).map(Next::Old);
-        old.or_else(|| (!self.tombstones.is_empty()).then_some(Next::Tombstones))
-    }
-
-    fn drop_tombstones(&mut self, limit: usize) -> (Vec<RecordKey>, Option<Next>) {
-        let slice = self.tombstones.drain(..limit.min(self.tombstones.len()));
-        let dropped = slice.map(|revision| RecordKey::new(revision, true)).collect();
-        (dropped, (!self.tombstones.is_empty()).then_some(Next::Tombstones))
-    }
 }
 
 impl Shared {

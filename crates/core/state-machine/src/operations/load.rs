@@ -13,11 +13,11 @@ use std::sync::mpsc::sync_channel;
 use retcd_btree::Slot;
 use retcd_mutants::{Mutant, is_on};
 
-use super::index::{Entry, Index, Version};
-use super::runs::{Runs, RunsBuilder};
-use super::{KeyValue, RecordKey, Revision};
 use crate::backend::{Backend, Failure};
 use crate::lease::Lessor;
+use crate::mvcc::index::{Entry, Index, Version};
+use crate::mvcc::runs::{Runs, RunsBuilder};
+use crate::mvcc::{KeyValue, RecordKey, Revision};
 use crate::schema::Bucket;
 use crate::store::Sizes;
 
@@ -334,8 +334,8 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::*;
     use crate::backend::{self, Change, MemoryBackend};
+    use crate::operations::load::*;
 
     /// Stores each key at its revision.
     fn backend_with<'a>(records: impl Iterator<Item = (Revision, &'a str)>) -> MemoryBackend {

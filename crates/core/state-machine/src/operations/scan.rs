@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use retcd_btree::{Key, Summary, Visitor};
 
-use super::Revision;
-use super::index::{Entry, Version};
-use super::key_range::{End, KeyRange};
-use super::kv::{self, KeyValue};
 use crate::backend::{Backend, Encoded, Failure};
+use crate::mvcc::index::{Entry, Version};
+use crate::mvcc::kv::KeyValue;
+use crate::mvcc::{End, KeyRange};
+use crate::mvcc::{Revision, kv};
 use crate::rejection::Rejection;
 use crate::store::Store;
 

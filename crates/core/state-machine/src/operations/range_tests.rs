@@ -13,8 +13,9 @@ use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use super::range::Query;
 use super::scan::{Scan, ScanError, View};
 use super::write::Writer;
-use super::{KeyRange, LONG_KEYS, Limits, cost};
+use super::{LONG_KEYS, Limits, cost};
 use crate::backend::{Backend, MemoryBackend};
+use crate::mvcc::KeyRange;
 use crate::{Config, StateMachine};
 
 /// A store that counts the index entries that scans visit.

@@ -58,7 +58,7 @@ impl RecordKey {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::revision::*;
 
     #[test]
     fn a_record_key_is_read_back_and_sorts_by_revision() {

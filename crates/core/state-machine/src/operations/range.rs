@@ -12,11 +12,11 @@ use std::ops::RangeInclusive;
 use retcd_api::etcdserverpb::RangeRequest;
 use retcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 
-use super::key_range::KeyRange;
-use super::kv;
-use super::pieces::{KeysFrom, Limits, Records, Rest};
+use super::rest::{KeysFrom, Limits, Records, Rest};
 use super::scan::{END_BYTES, Item, Projection, Scan, ScanError, View, decode};
 use crate::backend::Failure;
+use crate::mvcc::KeyRange;
+use crate::mvcc::kv;
 use crate::rejection::Rejection;
 use crate::store::SLICE;
 

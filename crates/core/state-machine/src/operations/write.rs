@@ -7,16 +7,18 @@ use std::sync::Arc;
 
 use retcd_btree::Slot;
 
-use super::index::{Entry, Version};
-use super::key_range::KeyRange;
-use super::kv::KeyValue;
+use super::capacity;
 use super::scan::{Projection, Scan, ScanError, View, bounds};
-use super::{Record, Revision};
 use crate::backend::{Backend, Encoded, Failure};
-use crate::limits::{Limit, capacity};
-use crate::machine::Response;
+use crate::limits::Limit;
+use crate::mvcc::KeyRange;
+use crate::mvcc::index::{Entry, Version};
+use crate::mvcc::kv::KeyValue;
+use crate::mvcc::{Record, Revision};
+use crate::outcome::Response;
 use crate::rejection::Rejection;
-use crate::store::{SLICE, Shared, Store};
+use crate::shared::Shared;
+use crate::store::{SLICE, Store};
 use crate::store_lock::ApplyGuard;
 
 /// Executes one write request. A new revision is used only when it changes something.

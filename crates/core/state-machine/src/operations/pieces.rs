@@ -12,41 +12,23 @@
 //! All pieces belong to one revision. A compaction above it is accepted at once, but deletes nothing while the answer is
 //! under way ([`Hold`]). The storage thread limits how long that may last.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use retcd_api::etcdserverpb::RangeRequest;
 
-use super::index::Version;
-use super::kv;
+use super::pinned::Pinned;
 use super::range::Query;
+use super::rest::{KeysFrom, Records, Rest};
 use super::scan::{Item, Scan, ScanError, View};
 use crate::backend::{Encoded, Failure};
-use crate::reader::{Pinned, ReadError};
-use crate::store::{SLICE, Shared};
+use crate::mvcc::index::Version;
+use crate::mvcc::kv;
+use crate::outcome::ReadError;
+use crate::store::SLICE;
 
 /// Records from this size on are shared with the store, smaller ones copied.
 const SHARED_BYTES: usize = 4 << 10;
-
-/// What an answer may take of the memory.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// Larger answers come in pieces.
-    pub whole_bytes: usize,
-    /// Size of a piece; a single record may be larger.
-    pub piece_bytes: usize,
-    /// The most memory for an answer or a sort that needs records from the disk. A read that needs
-    /// more fails with [`ReadError::TooLarge`] before it reads them.
-    pub held_bytes: usize,
-}
-
-impl Limits {
-    /// Always the whole answer.
-    pub const NONE: Limits =
-        Limits { whole_bytes: usize::MAX, piece_bytes: 64 << 10, held_bytes: usize::MAX };
-}
 
 /// The answer to a read.
 #[derive(Debug)]
@@ -56,44 +38,6 @@ pub struct Answer {
     /// The encoded message without field 1, the header; or its first part, if there is a rest.
     pub body: Vec<u8>,
     pub rest: Option<Pieces>,
-}
-
-/// The part of a range's answer that is not built.
-#[derive(Debug)]
-pub(crate) struct Rest {
-    pub(super) records: Records,
-    /// Encoded size of the records.
-    pub(super) bytes: u64,
-    pub(super) piece_bytes: usize,
-    /// No record is larger.
-    pub(super) record_bytes_max: u64,
-    /// The fields after the records.
-    pub(super) end: Vec<u8>,
-}
-
-impl Rest {
-    pub(crate) fn len(&self) -> u64 {
-        self.bytes + self.end.len() as u64
-    }
-}
-
-/// The records of a [`Rest`].
-#[derive(Debug)]
-pub(crate) enum Records {
-    Keys(KeysFrom),
-    /// Found before, and read again by their revisions.
-    Sorted(std::vec::IntoIter<Version>),
-}
-
-/// The rest of a range in key order.
-#[derive(Debug)]
-pub(crate) struct KeysFrom {
-    pub(super) request: RangeRequest,
-    /// Main revision.
-    pub(super) at: i64,
-    /// The last key before; `None` for all keys of the range.
-    pub(super) after: Option<Vec<u8>>,
-    pub(super) left: usize,
 }
 
 /// An answer, or what follows its first part.
@@ -327,74 +271,5 @@ struct Shareable(Encoded);
 impl AsRef<[u8]> for Shareable {
     fn as_ref(&self) -> &[u8] {
         &self.0
-    }
-}
-
-/// Revisions that answers under way still read.
-#[derive(Debug, Default)]
-pub(crate) struct Holds {
-    /// How many answers there are at each main revision.
-    held: BTreeMap<i64, usize>,
-    /// Answers at lower revisions were given up.
-    broken_below: i64,
-    /// See [`Reader::held_progress_bytes`](crate::Reader::held_progress_bytes).
-    pub(crate) progress_bytes: u64,
-}
-
-impl Holds {
-    /// Whether an answer needs records that a compaction at `target` would delete.
-    pub(crate) fn delay(&self, target: i64) -> bool {
-        let awaited = self.held.range(..target).next_back();
-        awaited.is_some_and(|(at, _)| !self.is_broken(*at))
-    }
-
-    /// Gives up all answers that delay a compaction at `target`.
-    pub(crate) fn break_below(&mut self, target: i64) {
-        self.broken_below = self.broken_below.max(target);
-    }
-
-    pub(crate) fn is_broken(&self, at: i64) -> bool {
-        at < self.broken_below
-    }
-}
-
-/// Keeps the records of one main revision from being deleted.
-pub(crate) struct Hold {
-    shared: Arc<Shared>,
-    at: i64,
-}
-
-impl Hold {
-    /// The caller has the store's lock, and has checked that `at` is not compacted.
-    pub(crate) fn new(shared: Arc<Shared>, at: i64) -> Self {
-        *shared.holds.lock().held.entry(at).or_default() += 1;
-        Hold { shared, at }
-    }
-
-    pub(crate) fn at(&self) -> i64 {
-        self.at
-    }
-
-    pub(crate) fn count_progress(&self, bytes: u64) {
-        if self.at < self.shared.gauges.compacted.load(Ordering::Acquire) {
-            self.shared.holds.lock().progress_bytes += bytes;
-        }
-    }
-
-    /// Whether a compaction has deleted what this hold was to keep.
-    pub(crate) fn is_broken(&self) -> bool {
-        self.shared.holds.lock().is_broken(self.at)
-    }
-}
-
-impl Drop for Hold {
-    fn drop(&mut self) {
-        let mut holds = self.shared.holds.lock();
-        if let Some(count) = holds.held.get_mut(&self.at) {
-            *count -= 1;
-            if *count == 0 {
-                holds.held.remove(&self.at);
-            }
-        }
     }
 }

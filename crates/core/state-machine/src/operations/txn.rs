@@ -9,14 +9,16 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use retcd_api::etcdserverpb::request_op::Request;
 
-use super::key_range::KeyRange;
-use super::kv;
-use super::pieces::{Limits, Parts, Rest};
+use super::capacity;
+use super::pieces::Parts;
 use super::range::Query;
+use super::rest::{Limits, Rest};
 use super::scan::{Item, Projection, Scan, ScanError, View, decode};
 use super::write::Writer;
 use crate::backend::Failure;
-use crate::limits::{Exceeded, capacity};
+use crate::limits::Exceeded;
+use crate::mvcc::KeyRange;
+use crate::mvcc::kv;
 use crate::rejection::Rejection;
 use crate::store::Store;
 
@@ -200,7 +202,9 @@ pub(crate) fn check_put(writer: &Writer<'_, '_>, put: &pb::PutRequest) -> Result
         return Err(Rejection::LeaseNotFound(put.lease));
     }
     let needs_key = put.ignore_value || put.ignore_lease;
-    if needs_key && !writer.store().index.get(&put.key).is_some_and(super::index::Entry::is_live) {
+    if needs_key
+        && !writer.store().index.get(&put.key).is_some_and(crate::mvcc::index::Entry::is_live)
+    {
         return Err(Rejection::KeyNotFound);
     }
     Ok(())
