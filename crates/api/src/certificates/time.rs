@@ -1,5 +1,11 @@
 //! Points in time as certificates write them.
 
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, datetime};
+
+/// Certificates without an end expire on a day that `jiff::Timestamp` cannot hold.
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
+
 // Tags.
 pub(super) const UTC_TIME: u8 = 0x17;
 pub(super) const GENERALIZED_TIME: u8 = 0x18;
@@ -13,7 +19,7 @@ pub(super) fn time((tag, text): (u8, &[u8])) -> Option<i64> {
     let (year, rest) = match tag {
         UTC_TIME => {
             let (year, rest) = text.split_at_checked(2)?;
-            let year: i64 = year.parse().ok()?;
+            let year: i16 = year.parse().ok()?;
             (if year < 50 { 2000 + year } else { 1900 + year }, rest)
         }
         GENERALIZED_TIME => {
@@ -27,13 +33,9 @@ pub(super) fn time((tag, text): (u8, &[u8])) -> Option<i64> {
     if rest.len() != 10 {
         return None;
     }
-    let part = |at: usize, range: std::ops::RangeInclusive<i64>| {
-        rest[at..at + 2].parse::<i64>().ok().filter(|part| range.contains(part))
-    };
-    let month = part(0, 1..=12)?;
-    let day = part(2, 1..=days_of_month(year, month))?;
-    let (hour, minute, second) = (part(4, 0..=23)?, part(6, 0..=59)?, part(8, 0..=59)?);
-    Some(((days_since_1970(year, month, day) * 24 + hour) * 60 + minute) * 60 + second - offset)
+    let part = |at: usize| rest[at..at + 2].parse().ok();
+    let time = DateTime::new(year, part(0)?, part(2)?, part(4)?, part(6)?, part(8)?, 0).ok()?;
+    Some(time.duration_since(EPOCH).as_secs() - offset)
 }
 
 /// The local time, and its offset from UTC in seconds. RFC 5280 forbids offsets, but Go reads them.
@@ -49,28 +51,7 @@ fn split_zone(text: &str) -> Option<(&str, i64)> {
 
 /// As Go writes it in its errors, by RFC 3339.
 pub(super) fn in_words(seconds: i64) -> String {
-    let (days, rest) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // No year has more days, so this is the right one or one soon before it.
-    let mut year = 1970 + days.div_euclid(366);
-    while days_since_1970(year + 1, 1, 1) <= days {
-        year += 1;
-    }
-    let month = (1..=12).rev().find(|month| days_since_1970(year, *month, 1) <= days).unwrap_or(1);
-    let day = days - days_since_1970(year, month, 1) + 1;
-    let (hour, minute, second) = (rest / 3600, rest / 60 % 60, rest % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
-}
-
-fn days_of_month(year: i64, month: i64) -> i64 {
-    let (next_year, next_month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
-    days_since_1970(next_year, next_month, 1) - days_since_1970(year, month, 1)
-}
-
-/// Counts from the first of March of the year 0 on, when the day that may be missing is the last of a year.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let leap_days = year / 4 - year / 100 + year / 400;
-    365 * year + leap_days + (153 * month + 2) / 5 + day - 719_469
+    format!("{}Z", EPOCH.saturating_add(SignedDuration::from_secs(seconds)))
 }
 
 #[cfg(test)]

@@ -33,8 +33,7 @@ fn parse_time(text: &str, now: SystemTime) -> Option<i64> {
     let time = if let Ok(ago) = duration::parse(text) {
         now.checked_sub(ago)?
     } else {
-        let text = text.replacen(' ', "T", 1).to_uppercase();
-        time::parse_rfc3339(&text).or_else(|| time::parse_rfc3339(&format!("{text}Z")))?
+        time::parse_rfc3339(text).or_else(|| time::parse_rfc3339(&format!("{text}Z")))?
     };
     let since = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     i64::try_from(since.as_millis()).ok()

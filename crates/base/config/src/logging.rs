@@ -24,20 +24,19 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use journal::Journal;
 use parking_lot::Mutex;
 use retcd_go_format::bidi;
-use retcd_go_format::local_time::LocalTime;
 use retcd_go_format::os_error;
+use retcd_go_format::time::{format_for_log, local};
+use rotation::{RotatedFile, Rotation};
+use sampling::Sampler;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
 use tracing::{Event, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt};
-
-use journal::Journal;
-use rotation::{RotatedFile, Rotation};
-use sampling::Sampler;
 
 /// The target of events that end the process. `tracing` has no level for them: they are errors to it, and *fatal* in the
 /// log, whatever its level.
@@ -221,7 +220,7 @@ impl Scalar for usize {}
 
 /// A time as a field, in the format of the lines' own.
 pub fn time(time: SystemTime) -> String {
-    LocalTime::from(time).to_string()
+    format_for_log(&local(time)).to_string()
 }
 
 /// JSON that is not to be quoted again. The mark in front says so to the layer, which checks it before.
@@ -396,7 +395,7 @@ fn format_event(line: &mut String, format: Format, now: SystemTime, event: &Even
     match format {
         Format::Json => {
             let _ = write!(line, "{{\"level\":\"{level}\",\"ts\":\"");
-            push(line, LocalTime::from(now));
+            push(line, format_for_log(&local(now)));
             line.push_str("\",\"caller\":\"");
             push_caller(line, file, number);
             line.push_str("\",\"msg\":");
@@ -408,7 +407,7 @@ fn format_event(line: &mut String, format: Format, now: SystemTime, event: &Even
             line.push_str("}\n");
         }
         Format::Console => {
-            push(line, LocalTime::from(now));
+            push(line, format_for_log(&local(now)));
             let _ = write!(line, "\t{level}\t");
             push_caller(line, file, number);
             line.push('\t');

@@ -1,12 +1,10 @@
 //! Go's formats: durations, times, numbers, sizes, quoted strings and JSON, written and read as etcd does it.
 //!
-//! Whatever of them a user can see or type goes through here: flags, log lines, the output of the tools. There is no IO
-//! and next to no dependency, because etcdctl starts with it.
+//! Whatever of them a user can see or type goes through here: flags, log lines, the output of the tools.
 
 pub mod bidi;
 pub mod duration;
 pub mod json;
-pub mod local_time;
 pub mod number;
 pub mod quote;
 pub mod size;

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use retcd_api::certificates::{Certificate, pem, provider, read_file};
 use retcd_config::{Config, UrlKind};
-use retcd_go_format::local_time::LocalTime;
+use retcd_go_format::time::{format_seconds, local};
 use retcd_net::tls::{self, Acceptor, Connector, Settings};
 use retcd_net::{Bound, Dialer, Stream, Url, listener};
 use retcd_ports::listeners::{self, Listeners, self_signed_dir, tls_settings};
@@ -194,7 +194,7 @@ fn check_expiry(path: &Path, certificates: &[Certificate], report: &mut Report) 
         .max_by_key(|(from, until)| (*from <= now, *until));
     let Some((from, until)) = best else { return };
     let text = |what, time| {
-        format!("the certificate in {} {what} {}", path.display(), LocalTime::from(time).rfc3339())
+        format!("the certificate in {} {what} {}", path.display(), format_seconds(&local(time)))
     };
     if until < now {
         report.error(Topic::Tls, text("expired at", until));

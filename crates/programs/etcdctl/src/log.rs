@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use retcd_go_format::{json, local_time::LocalTime};
+use retcd_go_format::{json, time};
 
 pub(crate) fn unknown_environment(variable: &str) {
     line("warn", "unrecognized environment variable", &[("environment-variable", variable)]);
@@ -52,7 +52,7 @@ fn line(level: &str, message: &str, fields: &[(&str, &str)]) {
 }
 
 fn text(level: &str, message: &str, fields: &[(&str, &str)]) -> String {
-    let now = LocalTime::from(SystemTime::now());
+    let now = time::format_for_log(&time::local(SystemTime::now())).to_string();
     json::object(|object| {
         object.string("level", level);
         object.string("ts", &now.to_string());

@@ -3,7 +3,7 @@
 
 use std::time::SystemTime;
 
-use retcd_go_format::{json, local_time::LocalTime};
+use retcd_go_format::{json, time};
 
 pub(crate) fn info(message: &str, fields: &[(&str, &str)]) {
     if !retcd_command_line::is_terminal_reserved() {
@@ -20,7 +20,7 @@ pub(crate) fn error(message: &str, fields: &[(&str, &str)]) {
 }
 
 fn line(level: &str, message: &str, fields: &[(&str, &str)]) {
-    let now = LocalTime::from(SystemTime::now()).rfc3339();
+    let now = time::format_seconds(&time::local(SystemTime::now())).to_string();
     let field =
         |(name, value): &(&str, &str)| format!("{}: {}", json::text(name), json::text(value));
     let fields: Vec<String> = fields.iter().map(field).collect();

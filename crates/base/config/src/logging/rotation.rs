@@ -17,8 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use retcd_go_format::local_time::LocalTime;
-use retcd_go_format::time::DateTime;
+use retcd_go_format::time::{local, timestamp};
 use serde_json::Value;
 
 const MEGABYTE: u64 = 1 << 20;
@@ -376,10 +375,12 @@ fn is_stamp(text: &str) -> bool {
 }
 
 fn stamp(time: SystemTime, local_time: bool) -> String {
-    let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
-    let utc = DateTime::from(time);
-    let shown = if local_time { LocalTime::from(time).shown } else { utc };
-    format!("{shown}.{millis:03}").replace(':', "-")
+    const LAYOUT: &str = "%FT%H-%M-%S%.3f";
+    if local_time {
+        local(time).strftime(LAYOUT).to_string()
+    } else {
+        timestamp(time).strftime(LAYOUT).to_string()
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use retcd_go_format::time::DateTime;
+use retcd_go_format::time::utc;
 use serde_json::{Map, Value};
 
 use super::schema::{Count, Field, INLINE, SCHEMA, Type, UNKNOWN_KIND, WhenEmpty};
@@ -193,5 +193,5 @@ fn time(bytes: &[u8], has_microseconds: bool) -> Result<Value, Unreadable> {
     let second = Some(stamp.int(1)).filter(|seconds| TIMES.contains(seconds)).ok_or(DAMAGED)?;
     let fraction =
         if has_microseconds { format!(".{:06}", stamp.int(2) / 1000) } else { String::new() };
-    Ok(format!("{}{fraction}Z", DateTime::from_unix(second)).into())
+    Ok(format!("{}{fraction}Z", utc(second)).into())
 }

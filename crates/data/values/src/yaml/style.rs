@@ -1,7 +1,7 @@
 //! Which of YAML's four styles kubectl chooses for a string.
 
+use jiff::civil::Date;
 use retcd_go_format::number::{parse_int, parse_uint};
-use retcd_go_format::time::DateTime;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
@@ -112,10 +112,9 @@ fn is_day(text: &str) -> bool {
         let (year, rest) = text.split_once('-')?;
         let (month, day) = rest.split_once('-')?;
         let year = year.parse().ok().filter(|_| year.len() == 4 && year.starts_with(is_digit))?;
-        let month = small_number(month).filter(|month| (1..=12).contains(month))?;
-        Some(DateTime { year, month, day: small_number(day)?, hour: 0, minute: 0, second: 0 })
+        Date::new(year, small_number(month)?, small_number(day)?).ok()
     };
-    read().is_some_and(|date| DateTime::from_unix(date.to_unix()) == date)
+    read().is_some()
 }
 
 fn is_time(text: &str) -> bool {
@@ -127,7 +126,7 @@ fn is_time(text: &str) -> bool {
 }
 
 /// One or two digits.
-fn small_number(text: &str) -> Option<i64> {
+fn small_number(text: &str) -> Option<i8> {
     text.parse().ok().filter(|_| text.len() <= 2 && text.starts_with(is_digit))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use retcd_go_format::time::DateTime;
+use retcd_go_format::time::utc;
 
 use crate::condition::Code;
 use crate::facts::{Chain, ChainSource, Facts, Issuer, MemberFacts, Missing, names};
@@ -116,7 +116,7 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
             let is_verified = is_root || !is_ca && *issuer != Issuer::Itself && member.is_some();
             let severity = Severity::critical_if(id == "certificate-invalid" && is_verified);
             let subject = if is_ca { "A CA of the" } else { "The" };
-            let message = format!("{subject} {source} {verb} {}Z.", DateTime::from_unix(time));
+            let message = format!("{subject} {source} {verb} {}Z.", utc(time));
             check.report(id, severity, message, renew(id));
         }
     }

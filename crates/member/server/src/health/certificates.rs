@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
 use retcd_config::{Config, Security, UrlKind};
-use retcd_go_format::time::DateTime;
+use retcd_go_format::time::{timestamp, utc};
 use retcd_health::condition::{self, Code, Condition};
 use retcd_net::Url;
 use retcd_net::tls::{CertificateFile, CertificatesInUse, Settings};
@@ -77,7 +77,7 @@ pub(super) fn flag_prefix(kind: UrlKind) -> &'static str {
 
 impl Expiry {
     fn add(&mut self, kind: UrlKind, settings: &Settings, files: &CertificatesInUse) {
-        let now = DateTime::from(SystemTime::now()).to_unix();
+        let now = timestamp(SystemTime::now()).as_second();
         for (file, certificate) in files.at(now) {
             let (flag, noun, advice) = match file {
                 CertificateFile::Own => ("cert-file", "certificate", "replace the file"),
@@ -94,7 +94,7 @@ impl Expiry {
                     "the {noun} {:?} in --{flag}={} {verb} {}Z; {advice}",
                     certificate.names.common_name,
                     file.path(settings).display(),
-                    DateTime::from_unix(time),
+                    utc(time),
                 );
                 self.conditions.push(condition::new(code, &evidence));
             }

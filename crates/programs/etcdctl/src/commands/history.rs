@@ -9,14 +9,14 @@ use retcd_api::mvccpb::{Event, KeyValue};
 use retcd_api::retcdpb::stamp::Kind;
 use retcd_api::retcdpb::{HistoryRequest, HistoryResponse, Stamp};
 use retcd_client::{Code, Error, Get};
-use retcd_go_format::time::DateTime;
+use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, is_terminal};
+use retcd_go_format::time::utc;
 
 use crate::print::color::{self, Style};
 use crate::print::history::Encoder;
 use crate::print::{Batched, Format, printable, size};
 use crate::session::Session;
 use crate::{decode, failure};
-use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, is_terminal};
 
 const LAG_PAUSE: Duration = Duration::from_millis(50);
 
@@ -192,11 +192,7 @@ fn stamp_text(stamp: &Stamp) -> String {
     let name = printable(stamp.name.as_bytes());
     let when = match stamp.time_ms {
         0 => String::new(),
-        time => format!(
-            " at {}.{:03}Z",
-            DateTime::from_unix(time.div_euclid(1000)),
-            time.rem_euclid(1000)
-        ),
+        time => format!(" at {}.{:03}Z", utc(time.div_euclid(1000)), time.rem_euclid(1000)),
     };
     let who = match stamp.kind() {
         Kind::Unknown => String::new(),

@@ -3,7 +3,7 @@
 use retcd_api::retcdpb::{Stamp, stamp::Kind};
 use retcd_command_line::{Failure, is_terminal, window};
 use retcd_go_format::json;
-use retcd_go_format::time::DateTime;
+use retcd_go_format::time::utc;
 use retcd_values::{Options, Readable, may_hold_secret};
 
 use super::plan::Plan;
@@ -86,7 +86,7 @@ pub(crate) fn author(stamp: &Stamp) -> String {
 
 /// Rounded down to a second, so that as `--to-time` it selects the state before the change.
 pub(crate) fn time(time_ms: i64) -> String {
-    format!("{}Z", DateTime::from_unix((time_ms - 1).div_euclid(1000)))
+    format!("{}Z", utc((time_ms - 1).div_euclid(1000)))
 }
 
 /// Prints a sentence, wrapped on a terminal.
