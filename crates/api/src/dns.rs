@@ -7,7 +7,6 @@
 //! This module is shared by retcd's crates, and is not part of the public API.
 
 use std::cmp::Reverse;
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::pin::pin;
@@ -421,8 +420,8 @@ impl Resolver {
 
 impl Question {
     fn new(name: &str, kind: TYPE) -> Self {
-        // The system's random numbers are the key of this hash.
-        let [low, high, ..] = RandomState::new().hash_one(name).to_le_bytes();
+        let [low, high, ..] =
+            getrandom::u64().expect("the system has random numbers").to_le_bytes();
         Question { id: u16::from_le_bytes([low, high]), name: name.to_owned(), kind }
     }
 

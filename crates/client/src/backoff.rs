@@ -1,6 +1,5 @@
 //! Pauses between retries.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
 
 /// The pause before a call is retried.
@@ -28,9 +27,7 @@ impl Backoff {
 
 /// `pause` plus or minus up to a tenth, so that many clients do not retry at once.
 pub(crate) fn jittered(pause: Duration) -> Duration {
-    // Each `RandomState` hashes differently, which is random enough here.
-    let percent = 90 + RandomState::new().build_hasher().finish() % 21;
-    pause * u32::try_from(percent).expect("a percentage is small") / 100
+    pause * fastrand::u32(90..=110) / 100
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The queue that locks, elections and barriers wait in: keys under a prefix, ordered by create revision.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::ops::Deref;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -64,8 +63,7 @@ impl LockQueue {
     /// A queue under `prefix` for this session only, which may need several keys there. Its keys can wait for all older
     /// ones [under a prefix](QueuedKey::wait_until_first_under) of many such queues.
     pub(super) fn unique(session: &Session, prefix: &str) -> Self {
-        // Each `RandomState` hashes differently.
-        let number = RandomState::new().build_hasher().finish();
+        let number = getrandom::u64().expect("the system has random numbers");
         LockQueue { session: session.clone(), prefix: format!("{prefix}/{number:x}-").into() }
     }
 

@@ -136,13 +136,7 @@ impl Proxy {
 
 /// Decodes `%40` and the like.
 fn decoded(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        bytes.push(u8::from_str_radix(part.get(..2)?, 16).ok()?);
-        bytes.extend(&part.as_bytes()[2..]);
-    }
-    String::from_utf8(bytes).ok()
+    Some(percent_encoding::percent_decode_str(text).decode_utf8().ok()?.into_owned())
 }
 
 #[cfg(test)]
@@ -159,7 +153,8 @@ mod tests {
         assert_eq!(Proxy::parse("http://proxy:3128/"), proxy("proxy", 3128, None));
         assert_eq!(Proxy::parse("proxy"), proxy("proxy", DEFAULT_PORT, None));
         assert_eq!(Proxy::parse("http://a:b%40c@[::1]:8"), proxy("::1", 8, Some("a:b@c")));
-        for bad in ["", "http://", "http://%zz@h:1", "http:// :1"] {
+        assert_eq!(Proxy::parse("http://a:%zz@h:1"), proxy("h", 1, Some("a:%zz")));
+        for bad in ["", "http://", "http://%ff@h:1", "http:// :1"] {
             assert_eq!(Proxy::parse(bad), None, "{bad}");
         }
     }

@@ -5,7 +5,7 @@
 //! borrowed handles or none, and keeps no pointer.
 #![allow(unsafe_code, reason = "system calls without a safe interface in std")]
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
@@ -60,9 +60,11 @@ pub(crate) fn unlock_segment(file: &File) -> io::Result<()> {
 
 /// Takes the exclusive `flock` of a file or directory. `false`: held by another.
 pub(crate) fn try_flock(file: &File) -> io::Result<bool> {
-    // SAFETY: the descriptor is open for the time of the call; no memory is passed.
-    let code = unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };
-    outcome(code)
+    match file.try_lock() {
+        Ok(()) => Ok(true),
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
 }
 
 /// Sets close-on-exec on the descriptor that `duplicate` was made from, for a library that does not disclose its number.

@@ -1,7 +1,6 @@
 //! Trace context: ids, W3C's `traceparent` and the sampling decision.
 
-use std::cell::Cell;
-use std::hash::{BuildHasher, Hasher};
+use std::cell::RefCell;
 
 use http::HeaderMap;
 
@@ -64,22 +63,13 @@ fn parse(text: &str) -> Option<(TraceId, SpanId, u8)> {
     Some((trace, span, u8::from_str_radix(flags, 16).ok()?))
 }
 
-/// A random id, not for security: `SplitMix64` with a seed from the standard library.
+/// A random ID other than 0, not for security.
 pub(super) fn random_id() -> u64 {
     thread_local! {
-        static STATE: Cell<u64> =
-            Cell::new(std::collections::hash_map::RandomState::new().build_hasher().finish());
+        // The default seed comes from the clock, so members could share it.
+        static IDS: RefCell<fastrand::Rng> = fastrand::Rng::with_seed(getrandom::u64().expect("the system has random numbers")).into();
     }
-    loop {
-        let state = STATE.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-        STATE.set(state);
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let id = mixed ^ (mixed >> 31);
-        if id != 0 {
-            return id;
-        }
-    }
+    IDS.with_borrow_mut(|ids| ids.u64(1..))
 }
 
 #[cfg(test)]

@@ -222,21 +222,7 @@ pub(super) fn http_status(fields: &Fields) -> Option<u16> {
 
 /// Texts have `%` and two digits for all but plain characters. What is no such code stands for itself.
 fn percent_decoded(text: &[u8]) -> String {
-    let digit = |byte: Option<&u8>| byte.and_then(|&byte| char::from(byte).to_digit(16));
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(&byte) = text.get(at) {
-        if let (b'%', Some(high), Some(low)) =
-            (byte, digit(text.get(at + 1)), digit(text.get(at + 2)))
-        {
-            decoded.push((high << 4 | low) as u8);
-            at += 3;
-        } else {
-            decoded.push(byte);
-            at += 1;
-        }
-    }
-    String::from_utf8_lossy(&decoded).into_owned()
+    percent_encoding::percent_decode(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

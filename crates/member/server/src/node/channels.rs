@@ -1,7 +1,6 @@
 //! [`Channels`]: the queues between the node's threads, and the ids of the requests in them.
 
 use std::cell::Cell;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -77,8 +76,7 @@ pub(super) fn commit_policy() -> Policy {
 /// Request ids start at a random 62-bit offset, so that ids of different processes do not collide. Bit 62 is set so that lease ids,
 /// which derive from them, have 16 hexadecimal digits like etcd's.
 pub(super) fn first_request_id() -> u64 {
-    // Each `RandomState` hashes differently.
-    RandomState::new().build_hasher().finish() >> 2 | 1 << 62
+    getrandom::u64().expect("the system has random numbers") >> 2 | 1 << 62
 }
 
 #[cfg(test)]

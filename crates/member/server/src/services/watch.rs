@@ -132,7 +132,7 @@ impl LocalHub {
             self.store.node.channels.mailboxes()[usize::from(self.runtime)].set_has_watchers(true);
         }
         // Up to 10% more, so that streams that were opened together do not all send progress at once.
-        let jitter = self.progress_interval / 10 * (u32::from(random_byte()) % 101) / 100;
+        let jitter = self.progress_interval / 10 * fastrand::u32(0..=100) / 100;
         // `run_hub` must update when the next progress notification is due.
         self.work.notify_one();
         self.hub.open_stream(self.progress_interval + jitter, self.store.node.local.now())
@@ -303,12 +303,6 @@ impl LocalHub {
 /// The hubs share a quarter of the request budget.
 fn hub_buffer_bytes(node: &Node) -> usize {
     node.local.memory().largest_request() / node.channels.mailboxes().len()
-}
-
-/// A random byte, not for security.
-fn random_byte() -> u8 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new().build_hasher().finish().to_le_bytes()[0]
 }
 
 /// Delivers new events, and the progress notifications that `reads` trigger, on this thread's hub. Called by the mailbox task.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::{Frame, SizeHint};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use retcd_api::error::RpcError;
 use retcd_gateway::Pieces;
 
@@ -213,16 +214,8 @@ pub fn add_status(headers: &mut HeaderMap, error: Option<&RpcError>) {
 
 /// `grpc-message` is percent-encoded: everything but visible ASCII and space, and the percent sign itself.
 fn percent_encode(text: &str) -> Bytes {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    let mut encoded = Vec::with_capacity(text.len());
-    for byte in text.bytes() {
-        if (b' '..=b'~').contains(&byte) && byte != b'%' {
-            encoded.push(byte);
-        } else {
-            encoded.extend([b'%', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
-        }
-    }
-    encoded.into()
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    utf8_percent_encode(text, ESCAPED).to_string().into()
 }
 
 #[cfg(test)]

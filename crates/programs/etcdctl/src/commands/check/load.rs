@@ -1,7 +1,6 @@
 //! The load of `check`: many clients that write at a given rate, and a summary of latencies and errors.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -133,11 +132,11 @@ async fn work(
     summary
 }
 
-/// The prefix, a random number, and zeros. Each `RandomState` hashes differently.
+/// The prefix, a random number, and zeros.
 fn random_key(writes: &Writes) -> Bytes {
     let mut key = writes.prefix.clone().into_bytes();
     let end = key.len() + writes.key_bytes;
-    key.extend(RandomState::new().build_hasher().finish().to_be_bytes());
+    key.extend(fastrand::u64(..).to_be_bytes());
     key.resize(end, 0);
     key.into()
 }
