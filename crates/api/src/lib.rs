@@ -1,31 +1,28 @@
-//! What clients and members share: etcd's API as wire types without behaviour, and the errors that clients know by their text;
-//! and, by feature, what both ends of a connection do in the same way.
-//!
-//! | module | feature | |
-//! |---|---|---|
-//! | `certificates` | `certificates` | which certificates are trusted, and the cryptography of TLS |
-//! | `http2` | | frames and packed header fields |
-//! | `tcp` | `tcp` | connections to hosts with several addresses |
-//! | `json` | `json` | the JSON of the messages |
+//! etcd's API as wire types without behaviour, and the errors that clients know by their text.
 //!
 //! The types are generated from `proto/`; `tests/generated.rs` says how. Field and message names are etcd's, in Rust's case.
 
 #![warn(missing_docs)]
 
+pub mod error;
+
+// What both ends of a connection do in the same way. Only retcd's own crates use these modules.
 #[cfg(feature = "certificates")]
+#[doc(hidden)]
 pub mod certificates;
 #[cfg(feature = "dns")]
 #[doc(hidden)]
-#[allow(missing_docs, reason = "not part of the public API")]
 pub mod dns;
-pub mod error;
+#[doc(hidden)]
 pub mod http2;
 #[cfg(feature = "json")]
+#[doc(hidden)]
 pub mod json;
 #[cfg(feature = "tcp")]
 #[doc(hidden)]
 pub mod resolver;
 #[cfg(feature = "tcp")]
+#[doc(hidden)]
 pub mod tcp;
 
 use std::sync::OnceLock;
@@ -140,12 +137,14 @@ pub const RETCD_VERSION: &str = env!("CARGO_PKG_VERSION");
 static BUILD: OnceLock<&str> = OnceLock::new();
 
 /// Names the commit that a program is built from, and its date; empty if unknown. For the first line of `main`.
+#[doc(hidden)]
 pub fn set_build(build: &'static str) {
     // The first one stays.
     let _ = BUILD.set(build);
 }
 
 /// The release of this project with its commit and date, as far as known: `0.2.0 (8f0b21c3a7, 2026-01-31)`.
+#[doc(hidden)]
 pub fn retcd_version() -> String {
     match BUILD.get() {
         Some(build) if !build.is_empty() => format!("{RETCD_VERSION} ({build})"),
@@ -154,6 +153,7 @@ pub fn retcd_version() -> String {
 }
 
 /// What the command `version` of a tool prints: etcd's two lines, and ours.
+#[doc(hidden)]
 pub fn tool_versions(tool: &str) -> String {
     let retcd = retcd_version();
     format!("{tool} version: {ETCD_VERSION}\nAPI version: {API_VERSION}\nretcd version: {retcd}\n")

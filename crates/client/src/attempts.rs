@@ -267,6 +267,7 @@ impl Client {
     ///
     /// # Errors
     /// The cluster refuses the login, or cannot be reached in time.
+    #[doc(hidden)]
     pub async fn log_in_now(&self) -> Result<(), Error> {
         if !self.has_login() {
             return Ok(());

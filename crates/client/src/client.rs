@@ -303,6 +303,7 @@ impl Client {
     /// The same client, which acts as the user of another one, with the same login. A client for a single member needs it
     /// where that member cannot log anybody in, as a learner cannot.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_login_of(&self, other: &Self) -> Self {
         Client { identity: other.identity.clone(), ..self.with_own_streams() }
     }
@@ -353,6 +354,7 @@ impl Client {
     /// The same client, whose watches and leases do not share their streams with those of `self`. A watch with much
     /// history does not delay the others then.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_own_streams(&self) -> Self {
         Client { hubs: Arc::default(), renewals: Arc::default(), ..self.clone() }
     }

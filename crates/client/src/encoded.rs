@@ -15,6 +15,7 @@ use crate::{Client, Error};
 /// The repeatable methods that go through Raft.
 const PROPOSALS: [&str; 3] = [AUTHENTICATE, LEASE_GRANT, LEASE_REVOKE];
 
+#[doc(hidden)]
 impl Client {
     /// Calls a method with one request and one answer, both encoded. `path` is `/package.Service/Method`.
     ///

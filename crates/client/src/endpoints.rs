@@ -25,6 +25,7 @@ impl Client {
     }
 
     /// Whether a call of this client, or of a clone, has ever reached a server and come to an end. For a stream its start counts.
+    #[doc(hidden)]
     pub fn has_connected(&self) -> bool {
         self.balancer.has_connected.get().is_some()
     }

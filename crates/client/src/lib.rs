@@ -105,6 +105,7 @@ pub use connection::fuzz_addresses;
 pub use connection::srv::srv_endpoints;
 #[cfg(feature = "tls")]
 pub use connection::tls::Tls;
+#[doc(hidden)]
 pub use encoded::EncodedStream;
 pub use endpoints::EndpointSync;
 pub use error::{Error, Interruption, Outcome};

@@ -54,6 +54,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Self::lease_renew`].
+    #[doc(hidden)]
     pub async fn lease_renew_alone(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
         Ok(open(self.clone(), None, vec![LeaseKeepAliveRequest { id }]).await?.first)
     }
