@@ -16,8 +16,9 @@ use crate::connection::http2::{
     Call, Connection, FRAME_BYTES, Failover, First, Metadata, Payload, Reading, Request,
 };
 use crate::connection::responses::{Responses, decode};
-use crate::error::{Failure, is_unavailable};
+use crate::error::Failure;
 use crate::identity::{Credentials, TOKEN_SPREAD, is_about_token};
+use crate::retryable_errors::is_unavailable;
 use crate::timer::within;
 use crate::{Client, Error, Outcome};
 

@@ -13,7 +13,7 @@ use crate::connection::http2::{CustomMetadata, Pings};
 use crate::connection::io::Io;
 use crate::connection::tls::Tls;
 use crate::identity::{Credentials, Identity};
-use crate::lease::lanes::Renewals;
+use crate::lease::stream_queues::Renewals;
 use crate::watch::hub::slot::Hubs;
 use crate::{Error, RpcError};
 

@@ -22,7 +22,7 @@ use super::queue_requests::{self, Found, Place, key_of};
 use super::requests::Requests;
 use crate::lease::holdings::PendingWork;
 use crate::lease::liveness::Liveness;
-use crate::lease::renewed::RenewedLease;
+use crate::lease::session_lease::RenewedLease;
 use crate::locking::lock;
 use crate::{Client, Error, Get, Watch};
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::key_owner::SessionKeys;
 use super::requests::Requests;
 use crate::lease::liveness::Liveness;
-use crate::lease::renewed::RenewedLease;
+use crate::lease::session_lease::RenewedLease;
 use crate::{Client, Error, LeaseId, ResponseHeader, Ttl};
 
 /// Default time to live of a session's lease in seconds; as in etcd's Go package.

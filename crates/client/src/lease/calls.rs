@@ -18,7 +18,8 @@ use crate::attempts::{Attempt, Retry};
 use crate::connection::responses::decode;
 use crate::error::Failure;
 use crate::identity::is_about_token;
-use crate::lease::renewals::Renewing;
+use crate::lease::keep_alive_streams::Renewing;
+use crate::lease::renewal_period::renewal_period;
 use crate::namespace::RemoveNamespace;
 use crate::timer::Timer;
 use crate::{Client, Error, LeaseId, Ttl};
@@ -300,7 +301,7 @@ impl KeepAlive {
         let now = Instant::now();
         self.expires = now + ttl;
         self.certain_until = sent + ttl;
-        self.due = sent + ttl / 3;
+        self.due = sent + renewal_period(ttl);
         Some(reply)
     }
 }

@@ -12,13 +12,15 @@ use std::fmt;
 mod call;
 mod connection;
 mod endpoints;
+mod policy;
 mod pool;
 mod registration;
 mod resolver;
 
 pub use endpoints::{Endpoint, EndpointWatch, Endpoints, Update};
+pub use policy::Policy;
 pub use registration::Registration;
-pub use resolver::{BalancedChannel, Policy, Resolver, ServiceChannel, resolve, resolve_with};
+pub use resolver::{BalancedChannel, Resolver, ServiceChannel, resolve, resolve_with};
 
 /// Errors of service discovery.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,6 +18,7 @@ use tonic::transport::Endpoint as Destination;
 use tower_service::Service;
 
 use super::call::call;
+use super::policy::Policy;
 use super::pool::{Picker, Pool, Target};
 use super::{Endpoint, EndpointWatch, Endpoints, Error, Update};
 use crate::Client;
@@ -29,16 +30,6 @@ use crate::task::Task;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Default time limit of one attempt to connect.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Which endpoint gets the next call; gRPC's names for the same.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Policy {
-    /// Each in turn, of those that are connected.
-    #[default]
-    RoundRobin,
-    /// The first that can be reached, in the order of the keys, until its connection is lost or it is removed.
-    PickFirst,
-}
 
 /// Says where to connect for an endpoint; `None` leaves it out.
 type Connect = Box<dyn FnMut(&Endpoint) -> Option<(Address, Destination)> + Send>;

@@ -9,3 +9,4 @@ pub mod http2;
 pub mod http_response;
 pub mod memory_budget;
 pub mod received_message;
+pub mod stall_timeout;

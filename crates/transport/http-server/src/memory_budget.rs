@@ -17,7 +17,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
@@ -26,10 +25,6 @@ use tokio::time::{Instant, timeout_at};
 
 /// Requests and answers up to this size are served until the budget is used up completely.
 pub const SMALL_BYTES: usize = 16 << 10;
-
-/// A client that neither sends nor reads for this long loses the memory that others wait for. They
-/// wait for 7 s by default.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What memory is held for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -339,6 +334,8 @@ impl Drop for Reservation {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use std::pin::pin;
 
     use futures_util::FutureExt;

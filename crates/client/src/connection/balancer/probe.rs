@@ -16,7 +16,8 @@ use crate::backoff::exponential;
 use crate::connection::WATCH;
 use crate::connection::http2::{Connection, Failover, Metadata, Payload, Reading, Request};
 use crate::connection::responses::Responses;
-use crate::error::{Failure, is_unavailable};
+use crate::error::Failure;
+use crate::retryable_errors::is_unavailable;
 
 const SIZE_MAX: usize = 1 << 20;
 const PAUSE_MAX: Duration = Duration::from_secs(2);

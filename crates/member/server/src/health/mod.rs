@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use crate::backup::BackupStatus;
 use crate::calls::CallContext;
 use crate::corruption::own_data::OwnData;
-use crate::maintenance::quota::QuotaCheck;
+use crate::maintenance::etcd_quota::QuotaCheck;
 use crate::membership::self_repair::SelfRepair;
 use crate::node::Node;
 

@@ -8,7 +8,7 @@ use retcd_config::{Config, logging};
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Size;
 
-use super::alarms;
+use super::stale_alarms;
 use crate::node::Node;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ pub(crate) async fn run(node: &Node, reader: &Reader, config: &Config) {
         }
         is_warned = size.total_bytes > percent(quota, if is_warned { 75 } else { 80 });
 
-        let mut alarms = alarms::of_removed_members(&node.status, reader);
+        let mut alarms = stale_alarms::of_removed_members(&node.status, reader);
         alarms.extend(
             reader.alarms().into_iter().filter(|it| it.member_id == node.local.member_id()),
         );
@@ -84,7 +84,7 @@ pub(crate) async fn run(node: &Node, reader: &Reader, config: &Config) {
         let is_compacting = reader.finished_compaction_revision() < reader.compacted_revision();
         let is_wasteful = free_space.observe(size) || is_fragmented(size);
         if ends_alarm && size.total_bytes <= percent(quota, 90) {
-            if alarms.iter().all(|alarm| alarms::disarm(&node.proposer, alarm)) {
+            if alarms.iter().all(|alarm| stale_alarms::disarm(&node.proposer, alarm)) {
                 tracing::info!("the database has free space again; disarming the NOSPACE alarm");
             }
             below_quota_since = None;

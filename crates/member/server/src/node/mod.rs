@@ -49,6 +49,7 @@ mod local_member;
 pub(crate) mod mailbox;
 mod membership;
 pub(crate) mod memory_account;
+mod nospace_alarm;
 mod other_history;
 mod parked_runtime;
 pub(crate) mod peers;

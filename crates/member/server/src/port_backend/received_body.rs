@@ -14,8 +14,9 @@ use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_http_server::http_response;
-use retcd_http_server::memory_budget::{self, MemoryBudget, SMALL_BYTES, STALL_TIMEOUT};
+use retcd_http_server::memory_budget::{self, MemoryBudget, SMALL_BYTES};
 use retcd_http_server::received_message::ReceivedMemory;
+use retcd_http_server::stall_timeout::STALL_TIMEOUT;
 use tokio::time::{Sleep, sleep};
 
 /// The memory reserved for one request body.

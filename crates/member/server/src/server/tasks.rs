@@ -14,7 +14,7 @@ use self::Members::{All, Arbiter, NotShadow, Shadow, WithKeys};
 use super::Member;
 use crate::corruption::{compactions, own_data, periodic};
 use crate::health::{certificates, conditions, migration, restart};
-use crate::maintenance::{alarms, auto_compaction, auto_defrag, key_rotation, scrub};
+use crate::maintenance::{auto_compaction, auto_defrag, key_rotation, scrub, stale_alarms};
 use crate::membership::{admission, list_repair, publish, self_repair, versions};
 use crate::node::{LocalMember, arbiter, catch_up, history_mark, memory_account, ticks};
 use crate::services::lease::expiry;
@@ -48,7 +48,7 @@ const TASKS: &[Task] = &[
     // Maintenance.
     task(NotShadow, |s| auto_compaction::run(&s.node, &s.reader, &s.config).boxed()),
     task(All, |s| auto_defrag::run(&s.node, &s.reader, &s.config).boxed()),
-    task(NotShadow, |s| alarms::disarm_corrupt(&s.node, &s.reader).boxed()),
+    task(NotShadow, |s| stale_alarms::disarm_corrupt(&s.node, &s.reader).boxed()),
     task(All, |s| encryption::follow_source(s.encryption.clone()).boxed()),
     task(NotShadow, |s| key_rotation::advance_log(&s.node, &s.reader, &s.encryption).boxed()),
     // Corruption checks.

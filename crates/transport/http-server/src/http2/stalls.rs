@@ -8,7 +8,8 @@ use super::frame::ErrorCode;
 use super::service::{Input, Response, Service};
 use super::streams::{Responding, Stage};
 use crate::grpc::Body;
-use crate::memory_budget::{self, SMALL_BYTES, STALL_TIMEOUT};
+use crate::memory_budget::{self, SMALL_BYTES};
+use crate::stall_timeout::STALL_TIMEOUT;
 
 /// The error in place of a response. `Unavailable` tells the client that a write may have been
 /// applied.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use retcd_api::http2::frame::PREFACE as HTTP2_PREFACE;
 use retcd_http_server::http1;
 use retcd_http_server::http2;
-use retcd_http_server::memory_budget::STALL_TIMEOUT;
+use retcd_http_server::stall_timeout::STALL_TIMEOUT;
 use retcd_net::http_connection::WriteGuard;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;

@@ -12,16 +12,12 @@ use tokio::time::Instant;
 
 use super::holdings::Held;
 use super::liveness::Liveness;
+use super::renewal_period::{RENEWAL_INTERVAL_MIN, RENEWAL_MARGIN};
 use crate::identity::is_about_token;
 use crate::locking::lock;
 use crate::seen::Seen;
 use crate::{Client, Error, KeepAlive, ResponseHeader, namespace};
 
-/// A renewal starts at least this long before the lease may expire: the longest time for two
-/// elections with default settings.
-const RENEWAL_MARGIN: Duration = Duration::from_secs(4);
-/// The margin does not make renewals more frequent than this.
-const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(900);
 /// How long the leader may take to apply a grant that another member has acknowledged.
 const GRANT_DELAY: Duration = Duration::from_millis(250);
 /// The longest that a check for a restore delays the next renewal.

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::lanes::{Renewal, STREAMS};
+use super::stream_queues::{Renewal, STREAMS};
 use crate::attempts::{Attempt, Retry};
 use crate::connection::responses::Responses;
 use crate::error::Failure;
