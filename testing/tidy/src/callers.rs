@@ -2,16 +2,18 @@
 
 use std::collections::HashSet;
 
-use crate::rust::{Kind, Token, shipped, tokens};
+use crate::shipped::shipped;
+use crate::tokens::{Kind, Token};
+use crate::tree::crate_name;
 use crate::{Finding, Tree};
 
 /// Public items whose name is only defined and never used, not even in tests. Crates in `published` have callers elsewhere.
 pub fn missing(tree: &Tree, published: &[&str]) -> Vec<Finding> {
-    let sources: Vec<_> = tree.texts_with("rs").map(|file| tokens(&file.text)).collect();
-    let used: HashSet<&str> = sources.iter().flat_map(|tokens| used_names(tokens)).collect();
+    let used: HashSet<&str> =
+        tree.texts_with("rs").flat_map(|file| used_names(file.tokens())).collect();
     let mut findings = Vec::new();
     for (file, tokens) in shipped(tree) {
-        if published.iter().any(|name| file.path.starts_with(&format!("crates/{name}/"))) {
+        if published.iter().any(|name| file.crate_of_source().and_then(crate_name) == Some(name)) {
             continue;
         }
         for (line, name) in

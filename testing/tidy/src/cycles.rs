@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::rust::{Kind, Token, shipped};
+use crate::shipped::shipped;
+use crate::tokens::{Kind, Token};
 use crate::{Finding, Tree};
 
 /// The imports that are part of a cycle, in the crate whose sources are in `directory`. Tests and comments do not count.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::rust::{Kind, Token, shipped};
+use crate::shipped::shipped;
+use crate::tokens::{Kind, Token};
 use crate::{Finding, Tree};
 
 /// The errors that clients see.

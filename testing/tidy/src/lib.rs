@@ -9,10 +9,12 @@ pub mod callers;
 pub mod cycles;
 pub mod doctests;
 pub mod error_texts;
+pub mod layers;
 pub mod manual;
 pub mod references;
-pub mod rust;
+mod shipped;
 pub mod size;
+mod tokens;
 mod tree;
 pub mod vocabulary;
 

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::rust::{Kind, tokens};
-use crate::tree::{CRATE_ROOTS, crate_name};
+use crate::tokens::Kind;
+use crate::tree::{LAYERS, crate_name};
 use crate::{Finding, Tree};
 
 /// Files, names, packages and recipes in backquotes that do not exist, and names that are not in the file of "`name` in `path`".
 ///
-/// Paths are relative to the root, to `crates/` or `testing/`, to a crate or to its `src`. In a row of a table that begins with the names of
-/// crates, these are the crates.
+/// Paths are relative to the root, to a folder of crates, to a crate or to its `src`. In a row of a
+/// table that begins with the names of crates, these are the crates.
 pub fn missing_names(tree: &Tree, documents: &[&str]) -> Vec<Finding> {
     let defined = defined_names(tree);
     let all_crates: Vec<&str> = crates(tree).collect();
@@ -103,7 +103,8 @@ fn has_name(text: &str, name: &str) -> bool {
 fn find_path(tree: &Tree, path: &str, crates: &[&str]) -> Vec<String> {
     let inside = crates.iter().flat_map(|name| [format!("{name}/src/"), format!("{name}/")]);
     let inside = inside.chain([String::new()]);
-    let bases = inside.flat_map(|inside| CRATE_ROOTS.map(|root| format!("{root}{inside}")));
+    let roots = ["crates/", "testing/"].iter().chain(&LAYERS);
+    let bases = inside.flat_map(|inside| roots.clone().map(move |root| format!("{root}{inside}")));
     let bases = bases.chain([String::new()]);
     bases.map(|base| format!("{base}{path}")).filter(|path| tree.paths.contains(path)).collect()
 }
@@ -121,13 +122,13 @@ fn defined_names(tree: &Tree) -> HashSet<&str> {
     let mut names = HashSet::new();
     for file in tree.texts_with("rs") {
         let mut before = [Kind::Symbol(' '), Kind::Symbol(' ')];
-        for token in tokens(&file.text) {
+        for token in file.tokens() {
             if let Kind::Name(name) = token.kind
                 && is_definition(&before)
             {
                 names.insert(name);
             }
-            before = [before[1].clone(), token.kind];
+            before = [before[1].clone(), token.kind.clone()];
         }
     }
     names

@@ -2,14 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::{fs, io};
+
+use crate::tokens::{Token, tokens};
 
 /// What builds, tests and running members leave in a working copy, and what `npm` fetches.
 const NOT_OURS: &[&str] =
     &["target", "node_modules", "__pycache__", "artifacts", "corpus", "coverage"];
 
-/// The directories that hold crates: the shipped ones, and the test tools.
-pub(crate) const CRATE_ROOTS: [&str; 2] = ["crates/", "testing/"];
+/// The entries of `crates/`, from the top down. Each is a crate or a folder of crates.
+pub(crate) const LAYERS: [&str; 9] = [
+    "crates/programs/",
+    "crates/embed/",
+    "crates/member/",
+    "crates/transport/",
+    "crates/data/",
+    "crates/core/",
+    "crates/base/",
+    "crates/client/",
+    "crates/api/",
+];
 
 /// A larger file is a database or an archive that was left in the working copy.
 const TEXT_BYTES_MAX: u64 = 8 << 20;
@@ -26,6 +39,7 @@ pub struct Tree {
 pub struct TextFile {
     pub path: String,
     pub text: String,
+    tokens: OnceLock<Vec<Token<'static>>>,
 }
 
 impl Tree {
@@ -45,7 +59,7 @@ impl Tree {
             let parents = path.match_indices('/').map(|(end, _)| path[..end].to_owned());
             tree.paths.extend(parents);
             tree.paths.insert((*path).to_owned());
-            tree.texts.push(TextFile { path: (*path).to_owned(), text: (*text).to_owned() });
+            tree.texts.push(TextFile::new((*path).to_owned(), (*text).to_owned()));
         }
         tree
     }
@@ -74,7 +88,7 @@ impl Tree {
                 && metadata.len() <= TEXT_BYTES_MAX
                 && let Ok(text) = String::from_utf8(fs::read(entry.path())?)
             {
-                self.texts.push(TextFile { path: path.clone(), text });
+                self.texts.push(TextFile::new(path.clone(), text));
             }
             self.paths.insert(path);
         }
@@ -83,6 +97,15 @@ impl Tree {
 }
 
 impl TextFile {
+    fn new(path: String, text: String) -> Self {
+        TextFile { path, text, tokens: OnceLock::new() }
+    }
+
+    /// The tokens of a Rust file.
+    pub(crate) fn tokens(&self) -> &[Token<'static>] {
+        self.tokens.get_or_init(|| tokens(&self.text))
+    }
+
     /// The directory of the crate, if this is a Rust file under its `src`.
     pub fn crate_of_source(&self) -> Option<&str> {
         let (directory, inside) = self.path.split_once("/src/")?;
@@ -92,8 +115,9 @@ impl TextFile {
 
 /// The name of the crate in `directory`, or `None` if that is not a crate's directory.
 pub(crate) fn crate_name(directory: &str) -> Option<&str> {
-    let name = CRATE_ROOTS.iter().find_map(|root| directory.strip_prefix(root));
-    name.filter(|name| !name.contains('/'))
+    let (folder, name) = directory.rsplit_once('/')?;
+    let is_layer = || LAYERS.iter().any(|layer| layer.strip_suffix('/') == Some(folder));
+    (["crates", "testing"].contains(&folder) || is_layer()).then_some(name)
 }
 
 fn extension(path: &str) -> &str {

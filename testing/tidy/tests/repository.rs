@@ -3,7 +3,8 @@
 use std::sync::LazyLock;
 
 use retcd_tidy::{
-    Finding, Tree, callers, cycles, doctests, error_texts, manual, references, size, vocabulary,
+    Finding, Tree, callers, cycles, doctests, error_texts, layers, manual, references, size,
+    vocabulary,
 };
 
 static TREE: LazyLock<Tree> =
@@ -74,8 +75,15 @@ fn crates_are_small_enough() {
 }
 
 #[test]
-fn the_modules_of_the_server_form_no_cycle() {
-    check("imports point down", cycles::among_modules(&TREE, "crates/member/server/src/"));
+fn crates_depend_only_on_their_own_layer_and_lower_ones() {
+    check("dependencies point down", layers::upward_dependencies(&TREE));
+}
+
+#[test]
+fn the_modules_of_the_server_and_the_state_machine_form_no_cycle() {
+    for directory in ["crates/member/server/src/", "crates/core/state-machine/src/"] {
+        check("imports point down", cycles::among_modules(&TREE, directory));
+    }
 }
 
 #[test]
