@@ -18,7 +18,6 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     env:
-      # The API check's tools read the rustdoc JSON of this release.
       RUSTUP_TOOLCHAIN: 1.100.1
     defaults:
       run:
