@@ -1,12 +1,17 @@
 #!/usr/bin/env bash
 # Runs the system tier: this package's tests, those of two test tools, and all ignored unit tests.
-# usage: testing/system/run.sh
+# usage: testing/system/run.sh [simulation | processes]
 #
 # First gets the releases of etcd and retcd that the tests compare with. A test that lacks a program
 # or root is skipped and listed at the end; if CI is set, it fails.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-[ $# = 0 ] || { echo "usage: $0; for single tests: cargo test-system FILTER" >&2; exit 2; }
+case $* in
+  '') filter=() ;;
+  simulation) filter=(simulation::) ;;
+  processes) filter=(--skip simulation::) ;;
+  *) echo "usage: $0 [simulation | processes]; for single tests: cargo test-system FILTER" >&2; exit 2 ;;
+esac
 # shellcheck source=packaging/tools.sh
 . packaging/tools.sh
 
@@ -21,13 +26,13 @@ export SKIPPED_TESTS=${SKIPPED_TESTS:-$scratch} PROGRAMS_ARE_BUILT=1
 
 code=0
 if provide cargo-nextest=0.9.132 cargo-nextest; then
-  cargo nextest run "${workspace[@]}" --lib --run-ignored only || code=1
-  cargo nextest run "${workspace[@]}" "${targets[@]}" || code=1
+  [ "$*" = simulation ] || cargo nextest run "${workspace[@]}" --lib --run-ignored only || code=1
+  cargo nextest run "${workspace[@]}" "${targets[@]}" -- "${filter[@]}" || code=1
 else
   echo "running the same tests with cargo test, which takes longer" >&2
   # One of them measures the memory of its process.
-  cargo test "${workspace[@]}" --lib --no-fail-fast -- --ignored --test-threads 1 || code=1
-  cargo test "${workspace[@]}" --no-fail-fast "${targets[@]}" || code=1
+  [ "$*" = simulation ] || cargo test "${workspace[@]}" --lib --no-fail-fast -- --ignored --test-threads 1 || code=1
+  cargo test "${workspace[@]}" --no-fail-fast "${targets[@]}" -- "${filter[@]}" || code=1
 fi
 if [ -s "$SKIPPED_TESTS" ]; then
   printf '\nSkipped, in whole or in part; the runner counts such tests as passed:\n'

@@ -5,7 +5,7 @@
 //! each of its writes. The second is undisturbed, and its result must equal the model. A
 //! revert is then undone.
 //!
-//! `KV_SEEDS` sets the number of seeds (3 by default).
+//! `KV_SEEDS` sets the number of seeds (1 by default, 3 with `LONG_TESTS`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -45,7 +45,8 @@ async fn restores_equal_the_model_on_etcd() {
 async fn run_seeds(server: &Path) {
     // Lower than the defaults, so that transactions are refused and split.
     let member = Member::start(server, &["--max-txn-ops=12", "--max-request-bytes=500000"]);
-    for seed in 0..std::env::var("KV_SEEDS").map_or(3, |seeds| seeds.parse().unwrap()) {
+    let seeds = if std::env::var_os("LONG_TESTS").is_some() { 3 } else { 1 };
+    for seed in 0..std::env::var("KV_SEEDS").map_or(seeds, |seeds| seeds.parse().unwrap()) {
         let (root, endpoint) = (format!("{seed}/"), member.endpoint());
         let client = client(&endpoint).with_timeout(TIMEOUT);
         let mut world = World { numbers: Numbers(seed), root, client, endpoint, past: Vec::new() };
