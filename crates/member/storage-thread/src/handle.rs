@@ -61,38 +61,51 @@ pub(crate) struct Install {
     pub(crate) installed: Receiver<()>,
 }
 
+/// The state that the storage thread shares with its handles.
+pub(crate) struct Shared {
+    pub(crate) is_flush_requested: AtomicBool,
+    is_abandoned: AtomicBool,
+    /// A Raft snapshot is due when this entry is applied.
+    pub(crate) snapshot_due: AtomicU64,
+    /// When entries were last applied.
+    pub(crate) last_apply: Mutex<Instant>,
+    pub(crate) last_commit: Mutex<LastCommit>,
+    /// The highest index that is durable in the log. The database must not be flushed beyond it.
+    pub(crate) logged_index: AtomicU64,
+    pub(crate) needed_log: Mutex<NeededLog>,
+    pub(crate) disk_space: DiskSpace,
+    pub(crate) memory: Arc<MemoryBudget>,
+}
+
+impl Shared {
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Acquire)
+    }
+}
+
 /// The storage thread's interface for other threads.
 #[derive(Clone)]
 pub struct StorageHandle {
     requests: SyncSender<Request>,
-    is_flush_requested: Arc<AtomicBool>,
-    is_abandoned: Arc<AtomicBool>,
-    /// A Raft snapshot is due when this entry is applied.
-    snapshot_due: Arc<AtomicU64>,
-    /// When entries were last applied.
-    last_apply: Arc<Mutex<Instant>>,
-    last_commit: Arc<Mutex<LastCommit>>,
-    /// The highest index that is durable in the log. The database must not be flushed beyond it.
-    logged_index: Arc<AtomicU64>,
+    pub(crate) shared: Arc<Shared>,
     /// The revision of the last compaction whose records are removed.
     compacted: watch::Receiver<i64>,
-    needed_log: Arc<Mutex<NeededLog>>,
     pub(crate) running_hashes: Arc<Semaphore>,
     pub(crate) waiting_hashes: Arc<Semaphore>,
     exports: Exports,
-    disk_space: Arc<DiskSpace>,
-    memory: Arc<MemoryBudget>,
 }
 
 impl StorageHandle {
     /// Called when the commit loop has applied the entries up to `index`. Requests a flush if a Raft snapshot is due.
     #[inline]
     pub fn applied(&self, index: u64) {
-        *self.last_apply.lock() = Instant::now();
-        let due = self.snapshot_due.load(Ordering::Relaxed);
+        *self.shared.last_apply.lock() = Instant::now();
+        let due = self.shared.snapshot_due.load(Ordering::Relaxed);
         // Request the flush only once: the storage thread then sets the index of the next snapshot.
         let order = Ordering::Relaxed;
-        if index >= due && self.snapshot_due.compare_exchange(due, u64::MAX, order, order).is_ok() {
+        if index >= due
+            && self.shared.snapshot_due.compare_exchange(due, u64::MAX, order, order).is_ok()
+        {
             self.flush_soon();
         }
     }
@@ -100,30 +113,26 @@ impl StorageHandle {
     /// Records that the log is durable up to `index`.
     #[inline]
     pub fn set_logged_index(&self, index: u64) {
-        self.logged_index.store(index, Ordering::Release);
+        self.shared.logged_index.store(index, Ordering::Release);
     }
 
     /// Requests a flush now. Never waits.
     #[inline]
     pub fn flush_soon(&self) {
-        if !self.is_flush_requested.swap(true, Ordering::AcqRel) {
+        if !self.shared.is_flush_requested.swap(true, Ordering::AcqRel) {
             // With a full queue the thread is awake anyway, and checks the flag after each request.
             let _ = self.requests.try_send(Request::Flush);
         }
     }
 
     pub(crate) fn last_apply(&self) -> Instant {
-        *self.last_apply.lock()
-    }
-
-    pub(crate) fn is_abandoned(&self) -> bool {
-        self.is_abandoned.load(Ordering::Acquire)
+        *self.shared.last_apply.lock()
     }
 
     /// Sets the members that are catching up, each with the index after which it needs the WAL.
     /// Returns those whose segments were removed for lack of space since the last call.
     pub fn keep_log_for(&self, members: Vec<(u64, u64)>) -> Vec<u64> {
-        let mut needed_log = self.needed_log.lock();
+        let mut needed_log = self.shared.needed_log.lock();
         needed_log.needed = members;
         std::mem::take(&mut needed_log.abandoned)
     }
@@ -151,18 +160,18 @@ impl StorageHandle {
     /// Whether the log and the database file can grow.
     #[inline]
     pub fn disk_space(&self) -> &DiskSpace {
-        &self.disk_space
+        &self.shared.disk_space
     }
 
     /// Whether a disk is full or the database is not being written. Applied changes wait in memory
     /// meanwhile, so a stall counts sooner once they take half of their share.
     pub fn disk_problem(&self, election_timeout: Duration) -> Option<DiskProblem> {
-        if self.disk_space.shortage().is_some() {
+        if self.shared.disk_space.shortage().is_some() {
             return Some(DiskProblem::Full);
         }
         let is_memory_short =
-            self.memory.held(Use::Unwritten) >= self.memory.unwritten_bytes_max() / 2;
-        let stalls = match *self.last_commit.lock() {
+            self.shared.memory.held(Use::Unwritten) >= self.shared.memory.unwritten_bytes_max() / 2;
+        let stalls = match *self.shared.last_commit.lock() {
             LastCommit::Began(at) | LastCommit::Ended(at) if is_memory_short => {
                 at.elapsed() >= election_timeout
             }
@@ -174,7 +183,7 @@ impl StorageHandle {
 
     /// Whether a commit of the database has begun or ended within `period`.
     pub fn is_committing(&self, period: Duration) -> bool {
-        match *self.last_commit.lock() {
+        match *self.shared.last_commit.lock() {
             LastCommit::Began(at) | LastCommit::Ended(at) | LastCommit::AwaitsLog(at) => {
                 at.elapsed() < period
             }
@@ -182,7 +191,7 @@ impl StorageHandle {
     }
 
     pub(crate) fn memory(&self) -> &Arc<MemoryBudget> {
-        &self.memory
+        &self.shared.memory
     }
 
     /// The running exports.
@@ -248,7 +257,7 @@ impl StorageHandle {
     }
 
     fn check_stall(&self) -> Result<(), RpcError> {
-        let problem = match *self.last_commit.lock() {
+        let problem = match *self.shared.last_commit.lock() {
             LastCommit::AwaitsLog(at) if at.elapsed() > STALL_MAX => DiskProblem::LogStalls,
             LastCommit::Began(at) if at.elapsed() > STALL_MAX => DiskProblem::DatabaseStalls,
             LastCommit::AwaitsLog(_) | LastCommit::Began(_) | LastCommit::Ended(_) => return Ok(()),
@@ -259,7 +268,7 @@ impl StorageHandle {
 
     /// Ends the thread without another write. Never waits.
     pub fn abandon(&self) {
-        self.is_abandoned.store(true, Ordering::Release);
+        self.shared.is_abandoned.store(true, Ordering::Release);
         self.flush_soon();
     }
 
@@ -276,16 +285,8 @@ pub(crate) fn too_many_requests() -> RpcError {
 /// The storage thread's end of the channel.
 pub struct StorageRequests {
     pub(crate) requests: Receiver<Request>,
-    pub(crate) is_flush_requested: Arc<AtomicBool>,
-    pub(crate) is_abandoned: Arc<AtomicBool>,
-    pub(crate) snapshot_due: Arc<AtomicU64>,
-    pub(crate) last_apply: Arc<Mutex<Instant>>,
-    pub(crate) last_commit: Arc<Mutex<LastCommit>>,
-    pub(crate) logged_index: Arc<AtomicU64>,
     pub(crate) compacted: watch::Sender<i64>,
-    pub(crate) needed_log: Arc<Mutex<NeededLog>>,
-    pub(crate) disk_space: Arc<DiskSpace>,
-    pub(crate) memory: Arc<MemoryBudget>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 /// The handle and the thread's end of it.
@@ -293,47 +294,27 @@ pub fn channel(
     disk_space: DiskSpace,
     memory: Arc<MemoryBudget>,
 ) -> (StorageHandle, StorageRequests) {
-    let disk_space = Arc::new(disk_space);
     let (sender, requests) = sync_channel(REQUESTS_MAX);
     let (compacted_sender, compacted) = watch::channel(-1);
-    let is_flush_requested = Arc::new(AtomicBool::new(false));
-    let is_abandoned = Arc::new(AtomicBool::new(false));
-    let snapshot_due = Arc::new(AtomicU64::new(u64::MAX));
-    let last_apply = Arc::new(Mutex::new(Instant::now()));
-    let last_commit = Arc::new(Mutex::new(LastCommit::Ended(Instant::now())));
-    // No limit at first: the entries applied at startup come from the log.
-    let logged_index = Arc::new(AtomicU64::new(u64::MAX));
+    let shared = Arc::new(Shared {
+        is_flush_requested: AtomicBool::new(false),
+        is_abandoned: AtomicBool::new(false),
+        snapshot_due: AtomicU64::new(u64::MAX),
+        last_apply: Mutex::new(Instant::now()),
+        last_commit: Mutex::new(LastCommit::Ended(Instant::now())),
+        // No limit at first: the entries applied at startup come from the log.
+        logged_index: AtomicU64::new(u64::MAX),
+        needed_log: Mutex::default(),
+        disk_space,
+        memory,
+    });
     let handle = StorageHandle {
         requests: sender,
-        is_flush_requested: is_flush_requested.clone(),
-        is_abandoned: is_abandoned.clone(),
-        snapshot_due: snapshot_due.clone(),
-        last_apply: last_apply.clone(),
-        last_commit: last_commit.clone(),
-        logged_index: logged_index.clone(),
+        shared: shared.clone(),
         compacted,
-        needed_log: Arc::default(),
         running_hashes: Arc::new(Semaphore::new(1)),
         waiting_hashes: Arc::new(Semaphore::new(REQUESTS_MAX)),
         exports: Exports::default(),
-        disk_space: disk_space.clone(),
-        memory: memory.clone(),
     };
-    let (compacted, needed_log) = (compacted_sender, handle.needed_log.clone());
-    (
-        handle,
-        StorageRequests {
-            requests,
-            is_flush_requested,
-            is_abandoned,
-            snapshot_due,
-            last_apply,
-            last_commit,
-            logged_index,
-            compacted,
-            needed_log,
-            disk_space,
-            memory,
-        },
-    )
+    (handle, StorageRequests { requests, compacted: compacted_sender, shared })
 }

@@ -77,7 +77,7 @@ impl StorageHandle {
             let hash = hash(&mut |records| {
                 progress.add(records as u64);
                 throttle.pause(|| storage.last_apply());
-                let is_cancelled = sender.is_closed() || storage.is_abandoned();
+                let is_cancelled = sender.is_closed() || storage.shared.is_abandoned();
                 if is_cancelled { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             });
             if let Some(hash) = hash {

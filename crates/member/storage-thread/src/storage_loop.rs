@@ -1,11 +1,10 @@
 //! [`StorageLoop`]: the storage thread's loop of flushes, compaction, cache eviction, Raft snapshots and requests.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use parking_lot::Mutex;
 use retcd_api::{raftpb, walpb};
 use retcd_config::host::mapped_bytes;
 use retcd_config::logging;
@@ -24,12 +23,11 @@ use retcd_storage::wal;
 use retcd_telemetry::metrics::Metrics;
 
 use crate::defragment::Defragmentation;
-use crate::disk_space::DiskSpace;
 use crate::encryption::Encryption;
 use crate::error::Error;
 use crate::exporter::snapshot_of;
 use crate::file_check::FileCheck;
-use crate::handle::{Install, LastCommit, Request, StorageRequests};
+use crate::handle::{Install, LastCommit, Request, Shared, StorageRequests};
 use crate::importer::Importer;
 use crate::log_retention::{purge_unneeded, segments_kept};
 use crate::rekeying::{Need, Rekeying};
@@ -162,10 +160,7 @@ impl StorageLoop {
             member_id,
             snapshot_entries: settings.snapshot_entries,
             note_snapshot: Box::new(note_snapshot),
-            logged_index: requests.logged_index.clone(),
-            last_commit: requests.last_commit.clone(),
-            is_abandoned: requests.is_abandoned.clone(),
-            disk_space: requests.disk_space.clone(),
+            shared: requests.shared.clone(),
             backend,
             metrics,
         };
@@ -208,7 +203,7 @@ impl StorageLoop {
         self.schedule_snapshot();
         loop {
             let request = self.requests.requests.recv_timeout(self.until_next_task());
-            if self.database.is_abandoned() {
+            if self.requests.shared.is_abandoned() {
                 return Ok(());
             }
             match request {
@@ -282,7 +277,7 @@ impl StorageLoop {
 
     fn run_due_tasks(&mut self) -> Result<(), Failure> {
         self.file_check.run(&self.database.backend, self.data_dir.layout())?;
-        let is_requested = self.requests.is_flush_requested.swap(false, Ordering::AcqRel);
+        let is_requested = self.requests.shared.is_flush_requested.swap(false, Ordering::AcqRel);
         if is_requested || self.last_flush.elapsed() >= self.settings.flush_interval {
             self.flush()?;
             self.reader.cache_offered();
@@ -341,21 +336,24 @@ impl StorageLoop {
     fn schedule_snapshot(&self) {
         let due = self.writer.snapshot_index() + self.settings.snapshot_entries + 1;
         let is_ahead = due > self.reader.applied_index();
-        self.requests.snapshot_due.store(if is_ahead { due } else { u64::MAX }, Ordering::Relaxed);
+        self.requests
+            .shared
+            .snapshot_due
+            .store(if is_ahead { due } else { u64::MAX }, Ordering::Relaxed);
     }
 
     /// Writes everything that was applied until now. Returns false when the file cannot grow.
     fn flush(&mut self) -> Result<bool, Failure> {
         self.last_flush = Instant::now();
         let target = self.reader.applied_index();
-        self.writer.limit_batches(self.requests.memory.limit() / 8);
+        self.writer.limit_batches(self.requests.shared.memory.limit() / 8);
         while self.reader.flushed_index() < target && self.is_compaction_urgent() {
             if matches!(self.compact()?, Compaction::Held | Compaction::DiskFull) {
                 break;
             }
         }
         let is_written = self.writer.flush_to(target, &mut self.database)?;
-        self.requests.memory.set(Use::Unwritten, self.reader.unwritten_bytes());
+        self.requests.shared.memory.set(Use::Unwritten, self.reader.unwritten_bytes());
         self.report_free_space();
         Ok(is_written)
     }
@@ -366,16 +364,18 @@ impl StorageLoop {
         let pending_bytes = self.reader.pending_bytes();
         let margin = self.reader.size().total_bytes / 2;
         self.has_compaction()
-            && pending_bytes > FLUSH_BYTES_MAX.min(self.requests.memory.limit() / 8)
+            && pending_bytes > FLUSH_BYTES_MAX.min(self.requests.shared.memory.limit() / 8)
             && !self.reader.fits_quota(2 * pending_bytes as u64 + margin)
-            && !self.database.is_abandoned()
+            && !self.requests.shared.is_abandoned()
     }
 
     /// Reports a shortage of space, so that writes are refused before the reserve is used up.
     fn report_free_space(&self) {
         let is_short = self.writer.is_delayed() || !self.database.backend.has_free_space();
         // A failed member also delays its last batch, whatever space is free.
-        if self.database.is_abandoned() || !self.requests.disk_space.set_database_short(is_short) {
+        if self.requests.shared.is_abandoned()
+            || !self.requests.shared.disk_space.set_database_short(is_short)
+        {
             return;
         }
         if is_short {
@@ -409,14 +409,14 @@ impl StorageLoop {
         let (began, _) = *self.compacting.get_or_insert_with(|| (Instant::now(), 0));
         let started = Instant::now();
         let step = self.writer.compact(self.settings.compaction_records, &mut self.database)?;
-        self.requests.memory.set(Use::Unwritten, self.reader.unwritten_bytes());
+        self.requests.shared.memory.set(Use::Unwritten, self.reader.unwritten_bytes());
         if step != Compaction::Held {
             self.slow_readers = SlowReaders::default();
         }
         match step {
             Compaction::Idle | Compaction::Flushed => {}
             Compaction::Held => {
-                let needs_space = self.requests.disk_space.is_database_short()
+                let needs_space = self.requests.shared.disk_space.is_database_short()
                     || !self.reader.fits_quota(self.reader.size().total_bytes / 4);
                 let progress_bytes = self.reader.held_progress_bytes();
                 if self.slow_readers.are_overdue(progress_bytes, needs_space, started) {
@@ -531,7 +531,7 @@ impl StorageLoop {
     /// While the disk is too full for the log's next segment, all unneeded files are removed, and a snapshot is saved to
     /// release more.
     fn purge(&mut self) -> Result<(), Failure> {
-        let is_short = self.requests.disk_space.is_log_short();
+        let is_short = self.requests.shared.disk_space.is_log_short();
         let interval = match (is_short, self.settings.log_bytes.is_some()) {
             (true, _) => SHORTAGE_PURGE_INTERVAL,
             (false, true) => EAGER_PURGE_INTERVAL,
@@ -560,7 +560,7 @@ impl StorageLoop {
                     &dir,
                     limit(files_max),
                     is_short,
-                    &self.requests.needed_log,
+                    &self.requests.shared.needed_log,
                 )
                 .map_err(|error| error.to_string())
             });
@@ -611,7 +611,7 @@ impl StorageLoop {
         };
         let error = match self.database.backend.defragment_step() {
             Ok(None) => {
-                let since_apply = self.requests.last_apply.lock().elapsed();
+                let since_apply = self.requests.shared.last_apply.lock().elapsed();
                 running.due = Instant::now() + throttle::pause_after(began.elapsed(), since_apply);
                 return Ok(());
             }
@@ -631,39 +631,30 @@ struct Database {
     snapshot_entries: u64,
     /// Has the commit loop write the record of a saved snapshot to the log.
     note_snapshot: Box<dyn Fn(walpb::Snapshot) + Send>,
-    logged_index: Arc<AtomicU64>,
-    last_commit: Arc<Mutex<LastCommit>>,
-    is_abandoned: Arc<AtomicBool>,
-    disk_space: Arc<DiskSpace>,
+    shared: Arc<Shared>,
     backend: Arc<LmdbBackend>,
     metrics: Arc<Metrics>,
-}
-
-impl Database {
-    fn is_abandoned(&self) -> bool {
-        self.is_abandoned.load(Ordering::Acquire)
-    }
 }
 
 impl DatabaseEnvironment for Database {
     /// Blocks until a slow log has caught up. Returns false if its disk is full or the member has failed.
     fn is_logged(&mut self, index: u64) -> bool {
-        *self.last_commit.lock() = LastCommit::AwaitsLog(Instant::now());
-        while self.logged_index.load(Ordering::Acquire) < index {
-            if self.disk_space.is_log_full() || self.is_abandoned() {
-                *self.last_commit.lock() = LastCommit::Ended(Instant::now());
+        *self.shared.last_commit.lock() = LastCommit::AwaitsLog(Instant::now());
+        while self.shared.logged_index.load(Ordering::Acquire) < index {
+            if self.shared.disk_space.is_log_full() || self.shared.is_abandoned() {
+                *self.shared.last_commit.lock() = LastCommit::Ended(Instant::now());
                 return false;
             }
             std::thread::sleep(LOG_POLL);
         }
-        !self.is_abandoned()
+        !self.shared.is_abandoned()
     }
 
     fn commit(&mut self, batch: &Batch) -> Result<bool, Failure> {
         let started = Instant::now();
-        *self.last_commit.lock() = LastCommit::Began(started);
+        *self.shared.last_commit.lock() = LastCommit::Began(started);
         let written = self.backend.write(batch);
-        *self.last_commit.lock() = LastCommit::Ended(Instant::now());
+        *self.shared.last_commit.lock() = LastCommit::Ended(Instant::now());
         match written {
             Ok(()) => {
                 let took = started.elapsed();
