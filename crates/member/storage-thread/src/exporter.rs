@@ -78,7 +78,7 @@ impl Exporter {
     /// # Errors
     /// A failure of the disk; nothing to send yet; the member stops.
     pub(crate) async fn for_member(&self, encoding: Encoding) -> Result<Export, RpcError> {
-        let permits = self.storage.exports().to_members.clone();
+        let permits = self.storage.member_exports.clone();
         let permit = permits.acquire_owned().await.map_err(|_| RpcError::Stopped)?;
         let memory = self.storage.memory().take(Use::Snapshots, EXPORT_BYTES);
         self.export(permit, memory, Destination::Member(encoding)).await
@@ -91,7 +91,7 @@ impl Exporter {
     /// # Errors
     /// As `for_member`, and when there are too many exports to clients, or too little memory.
     pub async fn for_client(&self, destination: Destination) -> Result<Export, RpcError> {
-        let permits = self.storage.exports().to_clients.clone();
+        let permits = self.storage.client_exports.clone();
         let permit = permits.try_acquire_owned().map_err(|_| {
             RpcError::other(Code::ResourceExhausted, "too many snapshots are being taken")
         })?;

@@ -15,11 +15,15 @@ use retcd_storage::backend::{LmdbBackend, Pinned, PinnedFile};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::disk_space::DiskSpace;
-use crate::exports::Exports;
 use crate::log_retention::NeededLog;
 
 /// Requests that may wait for the storage thread. A client that finds the queue full is refused.
 const REQUESTS_MAX: usize = 64;
+/// Exports to members at once; more wait. etcd has as many snapshot messages in flight.
+const MEMBER_EXPORTS_MAX: usize = 16;
+/// Exports to clients at once; more are refused. Each takes a thread and pins a state, and slow
+/// clients must not delay members.
+const CLIENT_EXPORTS_MAX: usize = 16;
 
 /// A commit that takes this many election timeouts has stalled, even if memory is left.
 const COMMIT_TIMEOUTS_MAX: u32 = 5;
@@ -92,7 +96,8 @@ pub struct StorageHandle {
     compacted: watch::Receiver<i64>,
     pub(crate) running_hashes: Arc<Semaphore>,
     pub(crate) waiting_hashes: Arc<Semaphore>,
-    exports: Exports,
+    pub(crate) member_exports: Arc<Semaphore>,
+    pub(crate) client_exports: Arc<Semaphore>,
 }
 
 impl StorageHandle {
@@ -192,11 +197,6 @@ impl StorageHandle {
 
     pub(crate) fn memory(&self) -> &Arc<MemoryBudget> {
         &self.shared.memory
-    }
-
-    /// The running exports.
-    pub(crate) fn exports(&self) -> &Exports {
-        &self.exports
     }
 
     /// Replaces the database by the one that was received for the Raft snapshot at `index`. `install` makes the state
@@ -314,7 +314,8 @@ pub fn channel(
         compacted,
         running_hashes: Arc::new(Semaphore::new(1)),
         waiting_hashes: Arc::new(Semaphore::new(REQUESTS_MAX)),
-        exports: Exports::default(),
+        member_exports: Arc::new(Semaphore::new(MEMBER_EXPORTS_MAX)),
+        client_exports: Arc::new(Semaphore::new(CLIENT_EXPORTS_MAX)),
     };
     (handle, StorageRequests { requests, compacted: compacted_sender, shared })
 }

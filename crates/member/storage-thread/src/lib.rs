@@ -53,7 +53,6 @@ mod disk_space;
 pub mod encryption;
 mod error;
 mod exporter;
-mod exports;
 mod file_check;
 mod handle;
 mod hashing;

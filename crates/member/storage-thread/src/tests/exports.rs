@@ -105,7 +105,7 @@ fn exports_to_clients_are_limited_and_counted() {
     let open_reads = || member.metrics.mvcc_db_open_read_transactions.get();
     wait_until(|| (open_reads() - 16.0).abs() < 0.5);
     drop(served);
-    wait_until(|| member.storage.exports().to_clients.available_permits() == 16);
+    wait_until(|| member.storage.client_exports.available_permits() == 16);
     wait_until(|| open_reads().abs() < 0.5);
     open().unwrap();
 }
