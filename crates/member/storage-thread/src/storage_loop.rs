@@ -140,29 +140,17 @@ impl StorageLoop {
         requests: StorageRequests,
         note_snapshot: impl Fn(walpb::Snapshot) + Send + 'static,
     ) -> Self {
-        let Inputs {
-            member_id,
-            reader,
-            metrics,
-            backend,
-            snapshots,
-            snapshot_index,
-            log_bytes,
-            settings,
-            importer,
-            data_dir,
-            encryption,
-        } = inputs;
+        let Inputs { reader, backend, snapshots, snapshot_index, log_bytes, settings, .. } = inputs;
         let writer =
             DatabaseWriter::new(reader.clone(), snapshots.clone(), snapshot_index, log_bytes);
         let fs = backend.directories().confine(Arc::new(RealFs));
         let database = Database {
-            member_id,
+            member_id: inputs.member_id,
             snapshot_entries: settings.snapshot_entries,
             note_snapshot: Box::new(note_snapshot),
             shared: requests.shared.clone(),
             backend,
-            metrics,
+            metrics: inputs.metrics,
         };
         StorageLoop {
             writer,
@@ -175,7 +163,7 @@ impl StorageLoop {
             last_flush: Instant::now(),
             snapshot_due: Instant::now(),
             defragmentation: None,
-            rekeying: Rekeying::new(encryption),
+            rekeying: Rekeying::new(inputs.encryption),
             is_warming: true,
             trimmed: Instant::now(),
             mapped_bytes: 0,
@@ -187,9 +175,9 @@ impl StorageLoop {
             segment: None,
             slow_readers: SlowReaders::default(),
             fs,
-            file_check: FileCheck::new(data_dir.layout()),
-            importer,
-            data_dir,
+            file_check: FileCheck::new(inputs.data_dir.layout()),
+            importer: inputs.importer,
+            data_dir: inputs.data_dir,
         }
     }
 
