@@ -6,7 +6,7 @@
 //!
 //! As in etcd's `etcdutl/snapshot/v3_snapshot.go`.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
@@ -77,40 +77,6 @@ fn digest_of(file: &mut impl Read, len: u64, on_read: &mut dyn FnMut(u64)) -> io
     Ok(hash.finish().as_ref().try_into().expect("a SHA-256 digest has 32 bytes"))
 }
 
-/// Writes bytes to `out` and hashes them, to append the digest at the end.
-pub struct HashingWriter<W> {
-    out: W,
-    hash: Context,
-}
-
-impl<W: Write> HashingWriter<W> {
-    pub fn new(out: W) -> Self {
-        HashingWriter { out, hash: Context::new(&SHA256) }
-    }
-
-    /// Writes the digest of all that was written, and flushes.
-    ///
-    /// # Errors
-    /// I/O.
-    pub fn finish(mut self) -> io::Result<W> {
-        self.out.write_all(self.hash.finish().as_ref())?;
-        self.out.flush()?;
-        Ok(self.out)
-    }
-}
-
-impl<W: Write> Write for HashingWriter<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.out.write(bytes)?;
-        self.hash.update(&bytes[..written]);
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
-    }
-}
-
 fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::new(), |mut text, byte| {
@@ -124,10 +90,9 @@ mod tests {
     use super::*;
 
     fn saved(content: &[u8]) -> tempfile::NamedTempFile {
-        let mut file = tempfile::NamedTempFile::new().unwrap();
-        let mut writer = HashingWriter::new(&mut file);
-        writer.write_all(content).unwrap();
-        writer.finish().unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let digest = aws_lc_rs::digest::digest(&SHA256, content);
+        std::fs::write(file.path(), [content, digest.as_ref()].concat()).unwrap();
         file
     }
 

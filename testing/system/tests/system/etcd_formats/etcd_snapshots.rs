@@ -3,7 +3,6 @@
 //! Needs etcd 3.7.4.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
@@ -14,6 +13,7 @@ use retcd_api::{leasepb, mvccpb};
 use retcd_bbolt::{Database, PageSize, Writer, trailer};
 use retcd_testkit::{Member, Tool, real_etcd};
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 
 type Content = BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>;
 
@@ -187,10 +187,10 @@ fn write_snapshot(file: &Path, content: &Content) -> u64 {
     let mut counter = Writer::measuring(PageSize::DEFAULT);
     fill(&mut counter, content);
     let layout = counter.finish().unwrap();
-    let out = trailer::HashingWriter::new(File::create(file).unwrap());
-    let mut writer = Writer::streaming(out, layout).unwrap();
+    let mut writer = Writer::streaming(Vec::<u8>::new(), layout).unwrap();
     fill(&mut writer, content);
-    writer.finish().unwrap().finish().unwrap();
+    let database = writer.finish().unwrap();
+    std::fs::write(file, [&database[..], &Sha256::digest(&database)[..]].concat()).unwrap();
     layout.size_bytes()
 }
 

@@ -2,19 +2,18 @@
 //!
 //! The etcdutl of etcd 3.7.4 runs the same commands.
 use std::fs::Permissions;
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use prost::Message;
 use retcd_api::mvccpb;
-use retcd_bbolt::trailer::HashingWriter;
 use retcd_bbolt::{PageSize, Writer};
 use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::data_dir::{DataDir, Layout};
 use retcd_testkit::{binary, real_etcd};
+use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 struct Outcome {
@@ -103,9 +102,8 @@ fn snapshot() -> (TempDir, String) {
     }
     let root = TempDir::new().unwrap();
     let path = root.path().join("snapshot.db");
-    let mut file = HashingWriter::new(std::fs::File::create(&path).unwrap());
-    file.write_all(&writer.finish().unwrap().into_inner()).unwrap();
-    file.finish().unwrap();
+    let database = writer.finish().unwrap().into_inner();
+    std::fs::write(&path, [&database[..], &Sha256::digest(&database)[..]].concat()).unwrap();
     (root, path.display().to_string())
 }
 
