@@ -36,18 +36,11 @@ pub const fn is_present(size_bytes: u64) -> bool {
 }
 
 /// Reads a saved snapshot once and compares it with the digest at its end. Returns the size of the database before it.
+/// `on_read` gets the number of bytes that were read so far.
 ///
 /// # Errors
 /// [`Error::Missing`] by size, as [`is_present`]; [`Error::Mismatch`]; I/O.
-pub fn verify_sha256_trailer(path: &Path) -> Result<u64, Error> {
-    verify_with_progress(path, &mut |_| {})
-}
-
-/// As [`verify_sha256_trailer`]. `on_read` gets the number of bytes that were read so far.
-///
-/// # Errors
-/// See there.
-pub fn verify_with_progress(path: &Path, on_read: &mut dyn FnMut(u64)) -> Result<u64, Error> {
+pub fn verify(path: &Path, on_read: &mut dyn FnMut(u64)) -> Result<u64, Error> {
     let mut file = std::fs::File::open(path)?;
     let size_bytes = file.metadata()?.len();
     if !is_present(size_bytes) {
@@ -100,14 +93,14 @@ mod tests {
     fn a_trailer_covers_every_byte() {
         let content: Vec<u8> = (0..=250).cycle().take(BUFFER_BYTES + 1024).collect();
         let file = saved(&content);
-        assert_eq!(verify_sha256_trailer(file.path()).unwrap(), content.len() as u64);
+        assert_eq!(verify(file.path(), &mut drop).unwrap(), content.len() as u64);
 
         let whole = std::fs::read(file.path()).unwrap();
         for at in [0, 1000, content.len() - 1, content.len(), whole.len() - 1] {
             let mut damaged = whole.clone();
             damaged[at] ^= 1;
             std::fs::write(file.path(), damaged).unwrap();
-            let error = verify_sha256_trailer(file.path()).unwrap_err();
+            let error = verify(file.path(), &mut drop).unwrap_err();
             assert!(matches!(error, Error::Mismatch { .. }), "{error}");
         }
     }
@@ -119,7 +112,7 @@ mod tests {
             let mut bytes = std::fs::read(file.path()).unwrap();
             bytes[31] = 0;
             std::fs::write(file.path(), bytes).unwrap();
-            verify_sha256_trailer(file.path()).unwrap_err().to_string()
+            verify(file.path(), &mut drop).unwrap_err().to_string()
         };
         let empty = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert!(error.ends_with(&format!("got {empty}")), "{error}");
@@ -130,7 +123,7 @@ mod tests {
         for size in [0, 31, 512, 4096, 4097] {
             let file = tempfile::NamedTempFile::new().unwrap();
             file.as_file().set_len(size).unwrap();
-            let error = verify_sha256_trailer(file.path()).unwrap_err();
+            let error = verify(file.path(), &mut drop).unwrap_err();
             assert!(matches!(error, Error::Missing { size_bytes } if size_bytes == size));
         }
     }

@@ -237,7 +237,7 @@ pub(super) fn check_hash(path: &Path, is_skipped: bool) -> Result<(), String> {
         return Ok(());
     }
     let mut read = Progress::on_terminal("checksum", Unit::Bytes, bytes);
-    match trailer::verify_with_progress(path, &mut |bytes| read.set(bytes)) {
+    match trailer::verify(path, &mut |bytes| read.set(bytes)) {
         Ok(_) => Ok(()),
         Err(trailer::Error::Io(error)) => Err(failed(error)),
         Err(trailer::Error::Missing { .. }) => {

@@ -28,7 +28,7 @@ fn etcd_restores_and_serves_what_we_write() {
     let snapshot = dir.path().join("snapshot.db");
     let content = handmade();
     let size_bytes = write_snapshot(&snapshot, &content);
-    assert_eq!(trailer::verify_sha256_trailer(&snapshot).unwrap(), size_bytes);
+    assert_eq!(trailer::verify(&snapshot, &mut drop).unwrap(), size_bytes);
 
     // `status` runs bbolt's own check first.
     let status = etcdutl(&etcd, &["snapshot", "status", path(&snapshot), "-w", "json"]);
@@ -96,7 +96,7 @@ fn what_etcd_writes_is_read_as_etcd_says() {
     for step in ["fragmented", "defragmented"] {
         let snapshot = dir.path().join(step);
         tool.expect(&["snapshot", "save", path(&snapshot)]);
-        let size_bytes = trailer::verify_sha256_trailer(&snapshot).unwrap();
+        let size_bytes = trailer::verify(&snapshot, &mut drop).unwrap();
         let content = read(&snapshot);
         assert_as_etcd_says(&tool, &content, lease);
 
