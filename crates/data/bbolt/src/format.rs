@@ -69,12 +69,6 @@ impl PageSize {
     }
 }
 
-impl Default for PageSize {
-    fn default() -> Self {
-        Self::DEFAULT
-    }
-}
-
 /// The start of every page: `id u64, flags u16, count u16, overflow u32`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PageHeader {

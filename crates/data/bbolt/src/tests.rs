@@ -9,6 +9,13 @@ use proptest::prelude::*;
 use crate::format::{FLAG_BRANCH, KEY_LEN_MAX, PageHeader, PageSize};
 use crate::{Database, Error, Fault, Layout, Sink, Writer};
 
+impl<R: crate::ReadAt> Database<R> {
+    pub(crate) fn bucket(&self, name: &[u8]) -> Option<crate::Bucket> {
+        let mut buckets = self.buckets();
+        std::iter::from_fn(|| buckets.next().unwrap()).find(|bucket| bucket.name() == name)
+    }
+}
+
 pub(crate) type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
 pub(crate) type Content = BTreeMap<Vec<u8>, Entries>;
 
@@ -69,7 +76,7 @@ fn a_walk_may_begin_anywhere() {
         let content = one_bucket(entries(count, 60, 10));
         let bytes = write(SMALL, &content);
         let database = Database::open(&bytes[..]).unwrap();
-        let bucket = database.bucket(b"bucket").unwrap().unwrap();
+        let bucket = database.bucket(b"bucket").unwrap();
         let all = &content[&b"bucket".to_vec()];
         let between = all.keys().map(|key| [key.as_slice(), b"0"].concat());
         let places = all.keys().cloned().chain(between).chain([Vec::new(), b"z".to_vec()]);
@@ -278,12 +285,12 @@ fn buckets_are_found_by_name() {
     ]);
     let bytes = write(SMALL, &content);
     let database = Database::open(bytes.as_slice()).unwrap();
-    let bucket = database.bucket(b"key").unwrap().unwrap();
+    let bucket = database.bucket(b"key").unwrap();
     let mut walk = database.entries(&bucket);
     let (key, value) = walk.next().unwrap().unwrap();
     let first = content[bucket.name()].first_key_value().unwrap();
     assert_eq!((key, value), (first.0.as_slice(), first.1.as_slice()));
-    assert!(database.bucket(b"lease").unwrap().is_none());
+    assert!(database.bucket(b"lease").is_none());
 }
 
 fn any_key() -> impl Strategy<Value = Vec<u8>> {

@@ -195,20 +195,6 @@ impl<R: ReadAt> Database<R> {
         Buckets { walk: Walk::new(pages, Root::Page(self.meta.root)) }
     }
 
-    /// The bucket of that name. Reads the buckets before it, of which etcd has ten.
-    ///
-    /// # Errors
-    /// Damage; I/O.
-    pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket>, Fault> {
-        let mut buckets = self.buckets();
-        while let Some(bucket) = buckets.next()? {
-            if bucket.name == name {
-                return Ok(Some(bucket));
-            }
-        }
-        Ok(None)
-    }
-
     /// The entries of a bucket, in the order of their keys. `bucket`: from this database.
     pub fn entries(&self, bucket: &Bucket) -> Entries<'_, R> {
         let pages = page::Source::new(&self.source, &self.meta);

@@ -18,7 +18,7 @@ impl Sample {
     fn new() -> Self {
         let bytes = write(SMALL, &sample());
         let database = Database::open(bytes.as_slice()).unwrap();
-        let root_of = |name: &[u8]| database.bucket(name).unwrap().unwrap().root_page().unwrap();
+        let root_of = |name: &[u8]| database.bucket(name).unwrap().root_page().unwrap();
         let (root, branch, large) = (database.root_page(), root_of(b"tree"), root_of(b"large"));
         let mut sample = Sample { bytes, root, branch, leaf: 0, large };
         assert_eq!(PageHeader::decode(&sample.bytes[sample.at(branch, 0)..]).flags, FLAG_BRANCH);
