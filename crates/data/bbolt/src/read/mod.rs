@@ -318,12 +318,7 @@ fn newest_meta<R: ReadAt>(source: &R, size_bytes: u64) -> Result<Meta, Fault> {
 }
 
 fn search_second_meta<R: ReadAt>(source: &R, size_bytes: u64) -> Result<Option<Meta>, Fault> {
-    for page_size in PageSize::all() {
-        if let Some(meta) = second_meta(source, size_bytes, page_size)? {
-            return Ok(Some(meta));
-        }
-    }
-    Ok(None)
+    PageSize::all().find_map(|size| second_meta(source, size_bytes, size).transpose()).transpose()
 }
 
 fn second_meta<R: ReadAt>(

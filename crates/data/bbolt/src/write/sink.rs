@@ -7,7 +7,6 @@ use crate::format::{META_PAGES, PageSize};
 
 /// Size of the pieces in which pages are written, since pages are small.
 const BUFFER_BYTES: usize = 128 << 10;
-const ZEROS: [u8; 4096] = [0; 4096];
 
 /// What a [`Writer`](super::Writer) does with pages: [`Seekable`], [`Streamed`] or [`Measured`].
 ///
@@ -128,13 +127,8 @@ fn write_parts(out: &mut impl Write, parts: &[&[u8]], padding: usize) -> Result<
     Ok(())
 }
 
-fn write_zeros(out: &mut impl Write, mut len: usize) -> io::Result<()> {
-    while len > 0 {
-        let part = len.min(ZEROS.len());
-        out.write_all(&ZEROS[..part])?;
-        len -= part;
-    }
-    Ok(())
+fn write_zeros(out: &mut impl Write, len: usize) -> io::Result<()> {
+    io::copy(&mut io::Read::take(io::repeat(0), len as u64), out).map(drop)
 }
 
 /// Flushes the buffer, and what is below it.
