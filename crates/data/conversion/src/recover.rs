@@ -117,35 +117,17 @@ impl Remains {
             Database::read(&layout.backend_path(), keys)
         };
         let end = database.as_ref().ok().map(|database| database.position);
+        let verified = database.and_then(|it| Ok((buckets::verify(&*it.backend)?, it)));
+        let (database, damaged_end, revision) = match verified {
+            Ok((found, database)) => (Ok(database), None, found.revision.main),
+            Err(error @ (Error::Arbiter | Error::NoDatabase { .. } | Error::Empty { .. })) => {
+                (Err(error), end, 0)
+            }
+            Err(error) if error.is_damage() => (Err(error), end, 0),
+            Err(error) => return Err(error),
+        };
         let log = Ok(Salvaged::default());
-        match database.and_then(|database| Ok((buckets::verify(&*database.backend)?, database))) {
-            Ok((found, database)) => {
-                let revision = found.revision.main;
-                Ok(Remains {
-                    database: Ok(database),
-                    log,
-                    damaged_end: None,
-                    revision,
-                    is_log_unused: false,
-                })
-            }
-            Err(error) => {
-                let is_absent = matches!(
-                    error,
-                    Error::Arbiter | Error::NoDatabase { .. } | Error::Empty { .. }
-                );
-                if !is_absent && !error.is_damage() {
-                    return Err(error);
-                }
-                Ok(Remains {
-                    database: Err(error),
-                    log,
-                    damaged_end: end,
-                    revision: 0,
-                    is_log_unused: false,
-                })
-            }
-        }
+        Ok(Remains { database, log, damaged_end, revision, is_log_unused: false })
     }
 
     /// The member whose directory it is, if its log says so.
