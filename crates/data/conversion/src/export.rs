@@ -153,7 +153,8 @@ impl Export {
         RealFs.create_dir_all(snap_dir).map_err(Error::io("create", snap_dir))?;
         write_database(&self.state, &database, self.summary.etcd.version)?;
         sync_dir(snap_dir)?;
-        write_log(snap_dir, wal_dir, &self.durable, &self.membership, &self.log)?;
+        let no_keys = Keys::default();
+        write_log(snap_dir, wal_dir, &self.durable, &self.membership, &self.log, &no_keys)?;
         Ok(database)
     }
 
@@ -237,21 +238,24 @@ fn lowered(stored: Option<Vec<u8>>, target: Version) -> Option<Vec<u8>> {
     (Version::from_stored(&stored?)? > target).then(|| target.stored().into_bytes())
 }
 
-fn write_log(
+/// Writes a Raft snapshot of the state `durable`, and a new WAL with `log`.
+pub(crate) fn write_log(
     snap_dir: &Path,
     wal_dir: &Path,
     durable: &DurableState,
     membership: &Membership,
     log: &Log,
+    keys: &Keys,
 ) -> Result<(), Error> {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let DurableState { index, term, conf_state } = durable.clone();
     let metadata = raftpb::SnapshotMetadata { conf_state: Some(conf_state.clone()), index, term };
-    Snapshots::new(fs.clone(), snap_dir).save(&raftpb::Snapshot {
+    Snapshots::new(fs.clone(), snap_dir).with_keys(keys.clone()).save(&raftpb::Snapshot {
         data: membership.to_store_json().into(),
         metadata: Some(metadata),
     })?;
-    let mut wal = Wal::create(fs, wal_dir, &log.metadata, wal::Options::default())?;
+    let options = wal::Options { keys: keys.clone(), ..wal::Options::default() };
+    let mut wal = Wal::create(fs, wal_dir, &log.metadata, options)?;
     let hard_state = HardState {
         // Everything in the database is committed, even if the last hard state in the log is older.
         commit: log.hard_state.commit.max(index),
@@ -264,12 +268,12 @@ fn write_log(
 
 /// The log after the applied index of the database.
 #[derive(Default)]
-struct Log {
-    metadata: Vec<u8>,
-    hard_state: HardState,
-    entries: Vec<Entry>,
+pub(crate) struct Log {
+    pub(crate) metadata: Vec<u8>,
+    pub(crate) hard_state: HardState,
+    pub(crate) entries: Vec<Entry>,
     /// The highest index of any entry or snapshot in the log.
-    last_index: u64,
+    pub(crate) last_index: u64,
 }
 
 impl Log {

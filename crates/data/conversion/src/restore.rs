@@ -7,8 +7,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use prost::Message;
-use retcd_api::raftpb::{self, ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
-use retcd_api::{etcdserverpb, walpb};
+use retcd_api::etcdserverpb;
+use retcd_api::raftpb::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
+use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::{Backend, Batch, Change, Encoded};
 use retcd_state_machine::bump::{BUMPED_REVISION_MAX, Bump};
 use retcd_state_machine::cluster::Member;
@@ -20,11 +21,11 @@ use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
-use retcd_storage::snapshot::Snapshots;
-use retcd_storage::wal::{self, EntryRef, Wal, history_mark};
+use retcd_storage::wal::history_mark;
 
 use crate::adopt::sync_dir;
 use crate::check::REVISION_MAX;
+use crate::export::{Log, write_log};
 use crate::{Error, Membership, applied_index, buckets, hash_pinned};
 
 /// The term of the first entries.
@@ -169,12 +170,18 @@ impl Start {
     }
 
     fn write_log(self, to: &Layout, new: &NewCluster, keys: &Keys) -> Result<HistoryRecord, Error> {
-        let fs: Arc<dyn Fs> = Arc::new(RealFs);
-        sync_dir(&to.snap_dir())?;
-        let wal_dir = to.wal_dir();
-        fs.create_dir_all(&wal_dir).map_err(Error::io("create", &wal_dir))?;
-        history_mark::write(&*fs, &wal_dir, &self.history)?;
-        self.first.write(fs, to, new, self.cluster_version, keys)?;
+        let (snap_dir, wal_dir) = (to.snap_dir(), to.wal_dir());
+        sync_dir(&snap_dir)?;
+        RealFs.create_dir_all(&wal_dir).map_err(Error::io("create", &wal_dir))?;
+        history_mark::write(&RealFs, &wal_dir, &self.history)?;
+        let FirstEntries { entries, commit, conf_state } = self.first;
+        let ids = etcdserverpb::Metadata { node_id: new.own, cluster_id: new.id };
+        let vote = conf_state.voters.first().copied().unwrap_or_default();
+        let hard_state = HardState { term: TERM, vote, commit };
+        let log = Log { metadata: ids.encode_to_vec(), hard_state, entries, last_index: commit };
+        let durable = DurableState { index: commit, term: TERM, conf_state };
+        let membership = Membership::of(&new.members, self.cluster_version);
+        write_log(&snap_dir, &wal_dir, &durable, &membership, &log, keys)?;
         Ok(self.history)
     }
 }
@@ -233,35 +240,5 @@ impl FirstEntries {
             conf_state: ConfState { voters, ..ConfState::default() },
             entries,
         }
-    }
-
-    fn write(
-        &self,
-        fs: Arc<dyn Fs>,
-        to: &Layout,
-        new: &NewCluster,
-        version: Option<String>,
-        keys: &Keys,
-    ) -> Result<(), Error> {
-        let (index, term) = (self.commit, TERM);
-        let conf_state = Some(self.conf_state.clone());
-        Snapshots::new(fs.clone(), &to.snap_dir()).with_keys(keys.clone()).save(
-            &raftpb::Snapshot {
-                data: Membership::of(&new.members, version).to_store_json().into(),
-                metadata: Some(raftpb::SnapshotMetadata {
-                    conf_state: conf_state.clone(),
-                    index,
-                    term,
-                }),
-            },
-        )?;
-        let metadata = etcdserverpb::Metadata { node_id: new.own, cluster_id: new.id };
-        let options = wal::Options { keys: keys.clone(), ..wal::Options::default() };
-        let mut wal = Wal::create(fs, &to.wal_dir(), &metadata.encode_to_vec(), options)?;
-        let vote = self.conf_state.voters.first().copied().unwrap_or_default();
-        let hard_state = HardState { term, vote, commit: self.commit };
-        wal.append(Some(&hard_state), self.entries.iter().map(EntryRef::from))?;
-        wal.save_snapshot(&walpb::Snapshot { index, term, conf_state })?;
-        Ok(())
     }
 }
