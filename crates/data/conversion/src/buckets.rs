@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use prost::Message as _;
 use retcd_api::leasepb::Lease;
 use retcd_bbolt::{Sink, Writer};
-use retcd_state_machine::backend::{Backend, Item};
+use retcd_state_machine::backend::{Backend, Failure, Item};
 use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::backend::{Loader, Pinned};
 use retcd_storage::progress_log::ProgressLog;
@@ -106,6 +106,16 @@ fn put<S: Sink>(
         state.trim_resident()?;
     }
     Ok(())
+}
+
+/// The keys and values of a bucket that is small enough for memory.
+pub(crate) fn read(source: &dyn Backend, bucket: Bucket) -> Result<Vec<[Vec<u8>; 2]>, Failure> {
+    let mut entries = Vec::new();
+    source.scan(bucket, &[], &mut |key, value| {
+        entries.push([key.to_vec(), value.to_vec()]);
+        ControlFlow::Continue(())
+    })?;
+    Ok(entries)
 }
 
 /// Receives the entries of a copy.

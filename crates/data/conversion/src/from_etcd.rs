@@ -3,7 +3,6 @@
 //! The members are taken from the Raft snapshot and the log, [not from the database](retcd_state_machine::member_history).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use retcd_api::raftpb::{self, ConfState, Entry, EntryType};
@@ -20,7 +19,7 @@ use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal;
 
-use crate::buckets::{Destination, is_own, load_some};
+use crate::buckets::{self, Destination, is_own, load_some};
 use crate::v2_store::V2Store;
 use crate::{BboltFile, Error, Found, Version};
 
@@ -143,20 +142,14 @@ struct StoredMembers {
 impl StoredMembers {
     fn read(database: &dyn Backend) -> Result<Self, Error> {
         let mut stored = StoredMembers::default();
-        let mut records = Vec::new();
-        database.scan(Bucket::Members, &[], &mut |_, json| {
-            records.push(serde_json::from_slice::<Member>(json));
-            ControlFlow::Continue(())
-        })?;
-        for record in records {
+        for [_, json] in buckets::read(database, Bucket::Members)? {
             let damage = Error::Entry { bucket: Bucket::Members.name(), reason: "is no member" };
-            let member = record.map_err(|_| damage)?;
+            let member: Member = serde_json::from_slice(&json).map_err(|_| damage)?;
             stored.members.insert(member.id, member);
         }
-        database.scan(Bucket::MembersRemoved, &[], &mut |id, _| {
-            stored.removed.extend(u64::from_str_radix(&String::from_utf8_lossy(id), 16));
-            ControlFlow::Continue(())
-        })?;
+        for [id, _] in buckets::read(database, Bucket::MembersRemoved)? {
+            stored.removed.extend(u64::from_str_radix(&String::from_utf8_lossy(&id), 16));
+        }
         Ok(stored)
     }
 

@@ -16,7 +16,7 @@ use retcd_bbolt::newest_transaction;
 use retcd_state_machine::backend::{Backend, Batch, Change, Failure, MemoryBackend, Size, Visit};
 use retcd_state_machine::schema::Bucket;
 
-use crate::{BboltFile, Error};
+use crate::{BboltFile, Error, buckets};
 
 const PINNED: [Bucket; 5] =
     [Bucket::Alarm, Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved, Bucket::Meta];
@@ -43,10 +43,9 @@ impl LiveFile {
         let changes = live.read(|database| {
             let mut changes = Vec::new();
             for bucket in PINNED {
-                database.scan(bucket, &[], &mut |key, value| {
-                    changes.push(Change { bucket, key: key.to_vec(), value: Some(value.to_vec()) });
-                    ControlFlow::Continue(())
-                })?;
+                for [key, value] in buckets::read(database, bucket)? {
+                    changes.push(Change { bucket, key, value: Some(value) });
+                }
             }
             Ok(changes)
         })?;

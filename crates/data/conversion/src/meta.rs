@@ -1,6 +1,5 @@
 //! What a database says about itself: values of bucket `meta`, and its members.
 
-use std::ops::ControlFlow;
 use std::path::Path;
 
 use retcd_state_machine::DurableState;
@@ -10,7 +9,7 @@ use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_storage::backend::Pinned;
 use retcd_storage::encryption::Keys;
 
-use crate::open_stored;
+use crate::{buckets, open_stored};
 
 /// See [`DurableState::read`].
 pub fn durable_state(state: &Pinned) -> Result<Option<DurableState>, Failure> {
@@ -31,15 +30,12 @@ pub fn applied_index_of(path: &Path, keys: &Keys) -> Result<u64, Failure> {
 /// The members that a file in either format lists.
 /// An unreadable record gives a member with only an ID.
 pub fn members_of(path: &Path, keys: &Keys) -> Result<Vec<Member>, Failure> {
-    let mut members = Vec::new();
-    let Some(file) = open_stored(path, keys)? else { return Ok(members) };
-    file.scan(Bucket::Members, &[], &mut |key, json| {
-        let id = std::str::from_utf8(key).ok().and_then(|id| u64::from_str_radix(id, 16).ok());
-        members
-            .extend(id.map(|id| Member { id, ..serde_json::from_slice(json).unwrap_or_default() }));
-        ControlFlow::Continue(())
-    })?;
-    Ok(members)
+    let Some(file) = open_stored(path, keys)? else { return Ok(Vec::new()) };
+    let member = |[key, json]: [Vec<u8>; 2]| {
+        let id = u64::from_str_radix(str::from_utf8(&key).ok()?, 16).ok()?;
+        Some(Member { id, ..serde_json::from_slice(&json).unwrap_or_default() })
+    };
+    Ok(buckets::read(&*file, Bucket::Members)?.into_iter().filter_map(member).collect())
 }
 
 fn parse_index(stored: Option<Vec<u8>>) -> Result<u64, Failure> {

@@ -342,11 +342,9 @@ pub fn recover(
     // A database that ends before a disputed revision has no say.
     let disputed = differences.iter().filter_map(|(_, revision)| *revision).max().unwrap_or(0);
     differences.retain(|(at, revision)| revision.is_some() || remains[*at].revision >= disputed);
-    let mut members: Vec<Member> = Vec::new();
-    backend.scan(Bucket::Members, &[], &mut |_, json| {
-        members.extend(serde_json::from_slice(json).ok());
-        ControlFlow::Continue(())
-    })?;
+    let stored = buckets::read(&*backend, Bucket::Members)?;
+    let members: Vec<Member> =
+        stored.iter().filter_map(|[_, json]| serde_json::from_slice(json).ok()).collect();
     let voters: Vec<Member> = members.iter().filter(|it| !it.is_learner).cloned().collect();
     let is_reached =
         |remains: &&Remains| remains.is_log_whole() && remains.beyond(way.end).is_none();

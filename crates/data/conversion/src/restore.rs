@@ -3,7 +3,6 @@
 //! Keys, leases, alarms, users and roles are kept; the members are those of the new cluster. The log is that of any new
 //! cluster, with one entry per member, and all of them are marked as applied.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use prost::Message;
@@ -100,12 +99,11 @@ pub fn restore_in_place(
     let mut start = Start::new(&database, index, hashed, new, bumped)?;
     let mut removals = Vec::new();
     for bucket in [Bucket::Members, Bucket::MembersRemoved, Bucket::Meta] {
-        database.scan(bucket, &[], &mut |key, _| {
-            if !is_kept(bucket, key) {
-                removals.push(Change { bucket, key: key.to_vec(), value: None });
+        for [key, _] in buckets::read(&database, bucket)? {
+            if !is_kept(bucket, &key) {
+                removals.push(Change { bucket, key, value: None });
             }
-            ControlFlow::Continue(())
-        })?;
+        }
     }
     start.batch.changes.splice(..0, removals);
     database.write(&start.batch)?;

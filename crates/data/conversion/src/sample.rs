@@ -1,7 +1,6 @@
 //! [`Sample`]: a member's files without keys and client requests, for a trial start.
 
 use std::io::BufWriter;
-use std::ops::ControlFlow;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Replayed, Wal, history_mark};
 
-use crate::Error;
+use crate::{Error, buckets};
 
 /// All that the decisions of a start depend on. Its files are small, whatever the size of the
 /// original ones.
@@ -80,14 +79,18 @@ impl Sample {
             let mut writer = Writer::new(file, PageSize::DEFAULT)?;
             for bucket in buckets {
                 writer.bucket(bucket.name().as_bytes())?;
-                self.copy(bucket, &mut |key, value| Ok(writer.put(key, value).map(drop)?))?;
+                for [key, value] in buckets::read(&*self.database, bucket)? {
+                    writer.put(&key, &value)?;
+                }
             }
             let flushed = writer.finish()?.into_inner();
             flushed.map_err(|error| Error::io("write", &path)(error.into_error()))?;
         } else {
             let mut loader = Loader::create(&path, &Options::with_keys(&keys))?;
             for bucket in buckets {
-                self.copy(bucket, &mut |key, value| Ok(loader.put(bucket, key, value)?))?;
+                for [key, value] in buckets::read(&*self.database, bucket)? {
+                    loader.put(bucket, &key, &value)?;
+                }
             }
             loader.finish()?;
         }
@@ -106,15 +109,4 @@ impl Sample {
         wal.flush(true)?;
         Ok(())
     }
-
-    fn copy(&self, bucket: Bucket, put: Put<'_>) -> Result<(), Error> {
-        let mut outcome = Ok(());
-        self.database.scan(bucket, &[], &mut |key, value| {
-            outcome = put(key, value);
-            if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-        outcome
-    }
 }
-
-type Put<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Error>;
