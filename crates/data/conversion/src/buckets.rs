@@ -1,5 +1,6 @@
 //! Copies all buckets: from our database to a bbolt file, and from any database to a new one of ours.
 
+use std::borrow::Cow;
 use std::ops::ControlFlow;
 
 use prost::Message as _;
@@ -67,16 +68,20 @@ pub(crate) fn write_changed<S: Sink>(
         let is_measuring = writer.is_measuring();
         let mut visit = |key: &[u8], value: &[u8]| {
             touched_bytes += key.len() + value.len();
-            outcome = match change(bucket, key) {
-                Kept::AsItIs => put(state, writer, key, value, &mut touched_bytes),
-                Kept::Not => Ok(()),
+            let value: Cow<'_, [u8]> = match change(bucket, key) {
+                Kept::AsItIs => value.into(),
+                Kept::Not => return ControlFlow::Continue(()),
                 Kept::WithoutCheckpoint => {
                     let whole = |lease| Lease { remaining_ttl: 0, ..lease }.encode_to_vec();
-                    let lease = Lease::decode(value).map_or_else(|_| value.to_vec(), whole);
-                    put(state, writer, key, &lease, &mut touched_bytes)
+                    Lease::decode(value).map_or_else(|_| value.to_vec(), whole).into()
                 }
-                Kept::With(value) => put(state, writer, key, &value, &mut touched_bytes),
+                Kept::With(value) => value.into(),
             };
+            outcome = writer.put(key, &value).map(drop).map_err(Error::from);
+            if outcome.is_ok() && touched_bytes >= TRIM_BYTES {
+                touched_bytes = 0;
+                outcome = state.trim_resident().map_err(Error::from);
+            }
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         if bucket == Bucket::Key && is_measuring {
@@ -89,21 +94,6 @@ pub(crate) fn write_changed<S: Sink>(
             state.scan(bucket, &[], &mut visit)?;
         }
         outcome?;
-    }
-    Ok(())
-}
-
-fn put<S: Sink>(
-    state: &Pinned,
-    writer: &mut Writer<S>,
-    key: &[u8],
-    value: &[u8],
-    touched_bytes: &mut usize,
-) -> Result<(), Error> {
-    writer.put(key, value)?;
-    if *touched_bytes >= TRIM_BYTES {
-        *touched_bytes = 0;
-        state.trim_resident()?;
     }
     Ok(())
 }
