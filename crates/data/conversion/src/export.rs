@@ -5,7 +5,6 @@
 //! or not, since this member may have acknowledged them to others.
 
 use std::fs::File;
-use std::io::BufWriter;
 use std::ops::ControlFlow;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -216,7 +215,7 @@ fn write_database(state: &Pinned, path: &Path, target: Version) -> Result<(), Er
     let mut options = File::options();
     options.read(true).write(true).create_new(true).mode(0o600);
     let file = options.open(path).map_err(Error::io("create", path))?;
-    let mut writer = Writer::new(BufWriter::new(file), PageSize::DEFAULT)?;
+    let mut writer = Writer::new(file, PageSize::DEFAULT)?;
     let version = lowered(state.get(Bucket::Cluster, cluster::VERSION)?, target);
     let storage_version = lowered(state.get(Bucket::Meta, meta::STORAGE_VERSION)?, target);
     write_changed(state, &mut writer, &|bucket, key| match (bucket, key) {
@@ -229,8 +228,7 @@ fn write_database(state: &Pinned, path: &Path, target: Version) -> Result<(), Er
         }
         _ => Kept::AsItIs,
     })?;
-    let file = writer.finish()?.into_inner().map_err(std::io::IntoInnerError::into_error);
-    file.and_then(|file| file.sync_all()).map_err(Error::io("write", path))
+    writer.finish()?.sync_all().map_err(Error::io("write", path))
 }
 
 /// The version to be written in place of a stored one that is above `target`.

@@ -1,6 +1,5 @@
 //! [`Sample`]: a member's files without keys and client requests, for a trial start.
 
-use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
@@ -75,7 +74,7 @@ impl Sample {
         if self.is_of_etcd {
             let file =
                 std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
-            let file = BufWriter::new(file.map_err(Error::io("create", &path))?);
+            let file = file.map_err(Error::io("create", &path))?;
             let mut writer = Writer::new(file, PageSize::DEFAULT)?;
             for bucket in buckets {
                 writer.bucket(bucket.name().as_bytes())?;
@@ -83,8 +82,7 @@ impl Sample {
                     writer.put(&key, &value)?;
                 }
             }
-            let flushed = writer.finish()?.into_inner();
-            flushed.map_err(|error| Error::io("write", &path)(error.into_error()))?;
+            writer.finish()?;
         } else {
             let mut loader = Loader::create(&path, &Options::with_keys(&keys))?;
             for bucket in buckets {
