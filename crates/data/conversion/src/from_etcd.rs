@@ -21,7 +21,7 @@ use retcd_storage::wal;
 
 use crate::buckets::{self, Destination, is_own, load_some};
 use crate::v2_store::V2Store;
-use crate::{BboltFile, Error, Found, Version};
+use crate::{BboltFile, Error, Found, Version, applied_index_in};
 
 /// A Raft snapshot, the default for none, and the entries after it.
 #[derive(Debug, Clone, Default)]
@@ -253,8 +253,7 @@ pub fn check_snapshot(snapshot: &raftpb::Snapshot) -> Result<(), Error> {
 pub fn check_data_dir(layout: &Layout, keys: &Keys) -> Result<Vec<Member>, Error> {
     let read = || -> Result<_, Error> {
         let database = BboltFile::open(&layout.backend_path())?;
-        let index = database.get(Bucket::Meta, meta::CONSISTENT_INDEX)?;
-        let index = index.map_or(Ok(0), |index| parse_number(&index))?;
+        let index = applied_index_in(&database)?;
         let valid = wal::valid_snapshots(&RealFs, &layout.wal_dir(), 0)?;
         let snapshot = snapshots(layout, keys).load_newest(&valid)?.unwrap_or_default();
         let start = snapshot.metadata.clone().unwrap_or_default();

@@ -59,7 +59,9 @@ pub use in_place::{export_in_place, finish_export, is_interrupted as has_interru
 pub use learner_limit::{LEARNER_LIMIT_GUESSES, LearnerLimit};
 pub use live_file::LiveFile;
 pub use membership::Membership;
-pub use meta::{applied_index, applied_index_of, durable_state, members_of, storage_version};
+pub use meta::{
+    applied_index, applied_index_in, applied_index_of, durable_state, members_of, storage_version,
+};
 pub use origin::{Origin, etcd_version_of};
 pub use records::{RecordReceiver, write_records};
 pub use recover::{Database, Recovered, Remains, Way, furthest, read_all, recover};

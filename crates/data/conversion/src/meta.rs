@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use retcd_state_machine::DurableState;
-use retcd_state_machine::backend::Failure;
+use retcd_state_machine::backend::{Backend, Failure};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_storage::backend::Pinned;
@@ -23,8 +23,12 @@ pub fn applied_index(state: &Pinned) -> Result<u64, Failure> {
 
 /// The same of a file in either format, or of none.
 pub fn applied_index_of(path: &Path, keys: &Keys) -> Result<u64, Failure> {
-    let Some(file) = open_stored(path, keys)? else { return Ok(0) };
-    parse_index(file.get(Bucket::Meta, meta::CONSISTENT_INDEX)?)
+    open_stored(path, keys)?.map_or(Ok(0), |file| applied_index_in(&*file))
+}
+
+/// The same of an open database.
+pub fn applied_index_in(database: &dyn Backend) -> Result<u64, Failure> {
+    parse_index(database.get(Bucket::Meta, meta::CONSISTENT_INDEX)?)
 }
 
 /// The members that a file in either format lists.

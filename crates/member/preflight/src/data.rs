@@ -21,7 +21,6 @@ use retcd_startup::member_profile::MemberProfile;
 use retcd_startup::{bootstrap, exclusive_dir, fence};
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::cluster::Member;
-use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_state_machine::{Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{self, DataDir, Layout, is_bbolt, is_lmdb};
@@ -380,8 +379,7 @@ struct Database {
 impl Database {
     fn open(path: &Path) -> Result<Self, AnyError> {
         let file = LiveFile::open(path)?;
-        let index = file.get(Bucket::Meta, meta::CONSISTENT_INDEX)?;
-        let applied = index.map_or(Ok(0), |index| parse_number(&index))?;
+        let applied = retcd_conversion::applied_index_in(&file)?;
         Ok(Database { file, applied })
     }
 

@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 
 use retcd_command_line::Failure;
 use retcd_command_line::progress::Progress;
-use retcd_conversion::{NewCluster, Recovered, furthest, read_all, recover};
-use retcd_state_machine::schema::{Bucket, meta, parse_number};
+use retcd_conversion::{NewCluster, Recovered, applied_index_in, furthest, read_all, recover};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
@@ -37,9 +36,7 @@ pub(super) fn newer_log(
         }
         return Ok(None);
     };
-    let stored = database.backend.get(Bucket::Meta, meta::CONSISTENT_INDEX);
-    let applied = stored.and_then(|it| it.map_or(Ok(0), |it| parse_number(&it)));
-    let applied: u64 = applied.map_err(|error| Failure::error(&error))?;
+    let applied = applied_index_in(&*database.backend).map_err(|error| Failure::error(&error))?;
     let log = salvage(&RealFs, dir, applied, keys).map_err(|error| refusal(dir, &error))?;
     let entries = || log.fragments.iter().flat_map(|it| &it.entries);
     // A new leader's empty entry changes nothing.

@@ -5,11 +5,11 @@
 use retcd_api::raftpb::EntryType;
 use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
-use retcd_conversion::{Version, open_stored, rewrite};
+use retcd_conversion::{Version, applied_index_in, open_stored, rewrite};
 use retcd_go_format::number::parse_int;
 use retcd_state_machine::backend::{Backend, Batch, Change};
 use retcd_state_machine::entry::decode_request;
-use retcd_state_machine::schema::{Bucket, meta, parse_number};
+use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
@@ -122,9 +122,7 @@ fn minimum_version(
     backend: &dyn Backend,
     keys: &Keys,
 ) -> Result<Option<Version>, Failure> {
-    let applied = backend.get(Bucket::Meta, meta::CONSISTENT_INDEX);
-    let applied = applied.and_then(|stored| stored.map_or(Ok(0), |stored| parse_number(&stored)));
-    let applied = applied.map_err(|error| Failure::error(&error))?;
+    let applied = applied_index_in(backend).map_err(|error| Failure::error(&error))?;
     let failed = |error: wal::Error| Failure::error(&format!("failed to read wal: {error}"));
     let dir = layout.wal_dir();
     let valid = wal::valid_snapshots(&RealFs, &dir, applied).map_err(failed)?;
