@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use retcd_api::etcdserverpb::{AlarmMember, AlarmType, Metadata};
-use retcd_api::raftpb::{self, ConfChange, Entry, EntryType, HardState};
+use retcd_api::raftpb::{self, Entry, EntryType, HardState};
 use retcd_api::retcdpb::StoredLimits;
 use retcd_api::walpb;
 use retcd_bbolt::{PageSize, Writer};
@@ -30,6 +30,7 @@ use retcd_storage::wal::{self, EntryRef, Reader, RecordType, Wal, salvage, unuse
 
 use crate::adopt::sync_dir;
 use crate::buckets::{Kept, is_own, write_changed};
+use crate::membership::conf_change;
 use crate::rollback::limits_capacity;
 use crate::{Error, Membership, Obstacle, Origin, RollbackFacts, Version, durable_state, in_place};
 
@@ -170,13 +171,11 @@ fn facts(
     entries: &[Entry],
     destination: &Path,
 ) -> Result<(RollbackFacts, bool), Error> {
-    let of_type = |wanted| entries.iter().filter(move |entry| entry.r#type() == wanted);
-    let added = of_type(EntryType::EntryConfChange).filter_map(|entry| {
-        let change = ConfChange::decode(entry.data.clone()).ok()?;
+    let added = entries.iter().filter_map(conf_change).filter_map(|change| {
         serde_json::from_slice::<Member>(&change.context).ok().filter(|it| !it.kind.is_full())
     });
-    let requests: Vec<_> =
-        of_type(EntryType::EntryNormal).filter_map(|it| decode_request(&it.data).ok()?).collect();
+    let normal = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal);
+    let requests: Vec<_> = normal.filter_map(|it| decode_request(&it.data).ok()?).collect();
 
     let logged = requests.iter().filter_map(|it| Some(it.limits_set.as_ref()?.limits.to_vec()));
     let limits = state.get(Bucket::Meta, meta::LIMITS)?.into_iter().chain(logged);
@@ -313,8 +312,7 @@ impl Log {
     /// Refuses a bump, which etcd would ignore, and entries that set a newer cluster version, at
     /// which an older etcd would stop.
     fn check(&self, dir: &Path, target: Version) -> Result<(), Error> {
-        let changes = self.entries.iter().filter(|it| it.r#type() == EntryType::EntryConfChange);
-        let mut changes = changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok());
+        let mut changes = self.entries.iter().filter_map(conf_change);
         if changes.any(|change| Bump::of_conf_change(&change).is_some()) {
             return Err(Error::UnappliedBump { dir: dir.to_path_buf() });
         }

@@ -21,7 +21,7 @@ use retcd_storage::wal;
 
 use crate::buckets::{self, Destination, is_own, load_some};
 use crate::v2_store::V2Store;
-use crate::{BboltFile, Error, Found, Version, applied_index_in};
+use crate::{BboltFile, Error, Found, Version, applied_index_in, conf_change};
 
 /// A Raft snapshot, the default for none, and the entries after it.
 #[derive(Debug, Clone, Default)]
@@ -229,9 +229,7 @@ pub fn convert(
 /// Whether an entry after `index` changes the member whose id is `key` in hexadecimal digits.
 fn is_changed_later(history: &SnapshotAndLog<'_>, index: u64, key: &[u8]) -> bool {
     let later = history.entries.iter().filter(|entry| entry.index > index);
-    let changes = later.filter(|entry| entry.r#type() == EntryType::EntryConfChange);
-    let mut changes = changes.filter_map(|it| prost::Message::decode(it.data.clone()).ok());
-    changes.any(|change: raftpb::ConfChange| format!("{:x}", change.node_id).as_bytes() == key)
+    later.filter_map(conf_change).any(|change| format!("{:x}", change.node_id).as_bytes() == key)
 }
 
 /// Refuses a Raft snapshot with keys of the v2 API.

@@ -58,7 +58,7 @@ pub use hash::hash_pinned;
 pub use in_place::{export_in_place, finish_export, is_interrupted as has_interrupted_export};
 pub use learner_limit::{LEARNER_LIMIT_GUESSES, LearnerLimit};
 pub use live_file::LiveFile;
-pub use membership::Membership;
+pub use membership::{Membership, conf_change};
 pub use meta::{
     applied_index, applied_index_in, applied_index_of, durable_state, members_of, storage_version,
 };

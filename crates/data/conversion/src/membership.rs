@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use prost::Message;
+use retcd_api::raftpb::{ConfChange, Entry, EntryType};
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::{Bucket, cluster};
@@ -141,4 +143,10 @@ fn node(path: &str, value: &str, children: &Value) -> Value {
         "Value": value,
         "Children": children,
     })
+}
+
+/// The membership change of an entry, if it has one that can be decoded.
+pub fn conf_change(entry: &Entry) -> Option<ConfChange> {
+    let is_change = entry.r#type() == EntryType::EntryConfChange;
+    is_change.then(|| ConfChange::decode(entry.data.clone()).ok())?
 }

@@ -11,6 +11,7 @@ use std::path::Path;
 use prost::Message;
 use retcd_api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use retcd_consensus::InitialState;
+use retcd_conversion::conf_change;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::bump::Bump;
 use retcd_state_machine::cluster::Member;
@@ -131,11 +132,6 @@ pub(super) fn force_new_cluster(
     wal.append(Some(&initial.hard_state), written)?;
     wal.flush(true)?;
     Ok(())
-}
-
-fn conf_change(entry: &Entry) -> Option<ConfChange> {
-    let is_change = entry.r#type() == EntryType::EntryConfChange;
-    is_change.then(|| ConfChange::decode(entry.data.clone()).ok())?
 }
 
 fn is_removal(change: &ConfChange) -> bool {

@@ -3,11 +3,10 @@
 use std::slice;
 use std::time::Instant;
 
-use prost::Message;
 use retcd_api::error::RpcError;
-use retcd_api::raftpb::{ConfChange, EntryType};
+use retcd_api::raftpb::ConfChange;
 use retcd_config::Config;
-use retcd_conversion::Remains;
+use retcd_conversion::{Remains, conf_change};
 use retcd_net::Url;
 use retcd_peer::client::{Client, ExpectedIds, PeerMemberList};
 use retcd_peer::{Ids, MemberClient};
@@ -386,12 +385,8 @@ fn others(config: &Config, remains: &Remains, own_id: Option<u64>) -> Vec<String
         });
     }
     let fragments = remains.log.iter().flat_map(|log| &log.fragments);
-    for entry in fragments.flat_map(|fragment| &fragment.entries) {
-        if entry.r#type() == EntryType::EntryConfChange
-            && let Ok(change) = ConfChange::decode(entry.data.clone())
-        {
-            serde_json::from_slice(&change.context).into_iter().for_each(&mut add);
-        }
+    for change in fragments.flat_map(|fragment| &fragment.entries).filter_map(conf_change) {
+        serde_json::from_slice(&change.context).into_iter().for_each(&mut add);
     }
     let (listed, others): (Vec<_>, Vec<_>) =
         stored.into_iter().partition(|it| Some(it.id) == own_id);
