@@ -41,16 +41,8 @@ pub(crate) struct LockedDatabase {
 }
 
 /// Prevents servers from opening the database until it is dropped.
-pub(crate) enum Lock {
-    File {
-        _file: File,
-    },
-    Dir {
-        _dir: DataDir,
-    },
-    /// An LMDB file outside of a data directory. Opening it locks the file itself.
-    None,
-}
+/// An LMDB file outside of a data directory needs neither: opening it locks the file itself.
+pub(crate) type Lock = (Option<File>, Option<DataDir>);
 
 impl LockedDatabase {
     pub(crate) fn open(path: &Path, invocation: &Invocation, keys: &Keys) -> Result<Self, Failure> {
@@ -64,12 +56,10 @@ impl LockedDatabase {
 /// Locks a database file: the file itself if it is etcd's, its data directory if it is ours.
 pub(crate) fn lock(path: &Path, invocation: &Invocation) -> Result<Lock, Failure> {
     if is_bbolt(path).map_err(|error| Failure::error(&error))? {
-        return lock_file(path, invocation, TIMEOUT, File::try_lock_shared);
+        return Ok((Some(lock_file(path, invocation, TIMEOUT, File::try_lock_shared)?), None));
     }
-    match data_dir_of(path) {
-        Some(dir) => Ok(Lock::Dir { _dir: lock_dir(&Layout::new(dir, None), invocation)? }),
-        None => Ok(Lock::None),
-    }
+    let dir = data_dir_of(path).map(|dir| lock_dir(&Layout::new(dir, None), invocation));
+    Ok((None, dir.transpose()?))
 }
 
 /// Locks the data directory around an LMDB file, without waiting. Members of older releases do not
@@ -87,7 +77,7 @@ pub(crate) fn lock_if_converted(path: &Path) -> Result<Option<DataDir>, String> 
 }
 
 /// Locks etcd's own database file as etcd does, to write it.
-pub(crate) fn lock_to_write(path: &Path, invocation: &Invocation) -> Result<Lock, Failure> {
+pub(crate) fn lock_to_write(path: &Path, invocation: &Invocation) -> Result<File, Failure> {
     lock_file(path, invocation, TIMEOUT, File::try_lock)
 }
 
@@ -96,14 +86,14 @@ fn lock_file(
     invocation: &Invocation,
     on_timeout: &str,
     attempt: impl Fn(&File) -> Result<(), TryLockError>,
-) -> Result<Lock, Failure> {
+) -> Result<File, Failure> {
     let file = File::open(path).map_err(|error| Failure::error(&error))?;
     wait_for_lock(invocation, on_timeout, || match attempt(&file) {
         Ok(()) => Ok(Some(())),
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => Err(Failure::error(&error)),
     })?;
-    Ok(Lock::File { _file: file })
+    Ok(file)
 }
 
 /// The data directory whose `member/snap/db` is this file.
@@ -122,7 +112,7 @@ pub(crate) fn lock_dir(layout: &Layout, invocation: &Invocation) -> Result<DataD
 pub(crate) fn lock_member(
     layout: &Layout,
     invocation: &Invocation,
-) -> Result<(DataDir, Option<Lock>), Failure> {
+) -> Result<(DataDir, Option<File>), Failure> {
     let dir = layout.data_dir().display();
     let timeout = format!("{TIMEOUT}: {dir} is in use; stop its member, and name it only once");
     let locked = wait_for_lock(invocation, &timeout, || try_lock_dir(layout))?;
