@@ -48,23 +48,26 @@ pub enum Error {
 /// Registers a member, and waits until the list is complete. Returns all members in the form of
 /// `--initial-cluster`; `own` is this member in the same form.
 pub(crate) async fn join(registry: &Registry, id: u64, own: &str) -> Result<String, Error> {
-    let mut service = Service { client: client(registry)?, failures: 0 };
+    let client = client(registry)?;
     let prefix = format!("/_etcd/registry/{}", registry.token);
     let own_key = format!("{prefix}/members/{id:x}");
 
-    let size = size(service.get(&format!("{prefix}/_config/size")).await)?;
-    let find = async |service: &mut Service| {
-        let listed = service.list(&format!("{prefix}/members/")).await;
-        let listed: Vec<Listed> = listed.iter().filter_map(Listed::read).collect();
+    let request = Get::key(format!("{prefix}/_config/size").as_str());
+    let found = until_answered(&client, async || client.range(request.clone()).await).await;
+    let size = size(found.kvs.into_iter().next().map(|pair| pair.value))?;
+    let request = Get::prefix(format!("{prefix}/members/").as_str()).oldest_first();
+    let find = async || {
+        let found = until_answered(&client, async || client.range(request.clone()).await).await;
+        let listed: Vec<Listed> = found.kvs.iter().filter_map(Listed::read).collect();
         // The list is in the order of creation, and only the first members count.
         let is_in = listed.iter().take(size).any(|member| member.key == own_key);
         if is_in || listed.len() < size { Ok(listed) } else { Err(Error::Full) }
     };
-    find(&mut service).await?;
-    service.put(&own_key, own).await;
+    find().await?;
+    until_answered(&client, async || client.put(Put::new(own_key.as_str(), own)).await).await;
     tracing::info!(key = own_key, member = own, "registered this member for discovery");
     loop {
-        let listed = find(&mut service).await?;
+        let listed = find().await?;
         if listed.len() >= size {
             let members: Vec<&str> =
                 listed.iter().take(size).map(|member| &*member.members).collect();
@@ -125,46 +128,21 @@ fn client(registry: &Registry) -> Result<Client, Error> {
     Ok(client.build()?)
 }
 
-/// The etcd cluster that keeps the list.
-struct Service {
-    client: Client,
-    /// Failures in a row.
-    failures: u32,
-}
-
-impl Service {
-    async fn get(&mut self, key: &str) -> Option<Bytes> {
-        let found = self.call_until_answered(async |client| client.range(Get::key(key)).await);
-        found.await.kvs.into_iter().next().map(|pair| pair.value)
-    }
-
-    /// All pairs with a prefix, in the order of their creation.
-    async fn list(&mut self, prefix: &str) -> Vec<KeyValue> {
-        let request = Get::prefix(prefix).oldest_first();
-        self.call_until_answered(async |client| client.range(request.clone()).await).await.kvs
-    }
-
-    async fn put(&mut self, key: &str, value: &str) {
-        self.call_until_answered(async |client| client.put(Put::new(key, value)).await).await;
-    }
-
-    async fn call_until_answered<A>(
-        &mut self,
-        call: impl AsyncFn(&Client) -> Result<A, retcd_client::Error>,
-    ) -> A {
-        loop {
-            match call(&self.client).await {
-                Ok(answer) => {
-                    self.failures = 0;
-                    return answer;
-                }
-                Err(error) => {
-                    self.failures = (self.failures + 1).min(PAUSE_EXPONENT_MAX);
-                    let pause = Duration::from_secs(1 << self.failures);
-                    let endpoints = self.client.endpoints().join(",");
-                    tracing::warn!(%error, endpoints, ?pause, "retry connecting to discovery service");
-                    tokio::time::sleep(pause).await;
-                }
+/// Repeats a request to the etcd cluster that keeps the list until it is answered.
+async fn until_answered<A>(
+    client: &Client,
+    call: impl AsyncFn() -> Result<A, retcd_client::Error>,
+) -> A {
+    let mut failures = 0_u32;
+    loop {
+        match call().await {
+            Ok(answer) => return answer,
+            Err(error) => {
+                failures = PAUSE_EXPONENT_MAX.min(failures + 1);
+                let pause = Duration::from_secs(1 << failures);
+                let endpoints = client.endpoints().join(",");
+                tracing::warn!(%error, endpoints, ?pause, "retry connecting to discovery service");
+                tokio::time::sleep(pause).await;
             }
         }
     }
