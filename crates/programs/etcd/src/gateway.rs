@@ -1,13 +1,12 @@
 //! `etcd gateway`: its command line, read by the rules of cobra, and its help texts.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use retcd_config::{Value, ValueType};
 use retcd_go_format::stray::shown_value;
 use retcd_go_format::{duration, number};
-use retcd_proxy::tcp_proxy::{self, Error, Settings};
+use retcd_proxy::tcp_proxy::{self, Domain, Error, Settings};
 
 const USAGE: &str = "Usage:
   etcd gateway [command]
@@ -116,10 +115,7 @@ fn read_start<'a>(mut arguments: impl Iterator<Item = &'a String>) -> Result<Com
     let mut settings = Settings {
         listen_addr: "127.0.0.1:23790".to_owned(),
         endpoints: vec!["127.0.0.1:2379".to_owned()],
-        discovery_srv: String::new(),
-        discovery_srv_name: String::new(),
-        insecure_discovery: false,
-        trusted_ca_file: PathBuf::new(),
+        domain: Domain::default(),
         retry_delay: Duration::from_secs(60),
     };
     let mut has_endpoints = false;
@@ -140,9 +136,9 @@ fn read_start<'a>(mut arguments: impl Iterator<Item = &'a String>) -> Result<Com
         };
         match name {
             "listen-addr" => settings.listen_addr = text()?,
-            "discovery-srv" => settings.discovery_srv = text()?,
-            "discovery-srv-name" => settings.discovery_srv_name = text()?,
-            "trusted-ca-file" => settings.trusted_ca_file = text()?.into(),
+            "discovery-srv" => settings.domain.name = text()?,
+            "discovery-srv-name" => settings.domain.service_name = text()?,
+            "trusted-ca-file" => settings.domain.trusted_ca_file = text()?.into(),
             "endpoints" => {
                 let Ok(Value::List(list)) = ValueType::List.parse(&text()?) else { continue };
                 if !std::mem::replace(&mut has_endpoints, true) {
@@ -152,7 +148,7 @@ fn read_start<'a>(mut arguments: impl Iterator<Item = &'a String>) -> Result<Com
             }
             "insecure-discovery" => {
                 let value = value.unwrap_or("true");
-                settings.insecure_discovery =
+                settings.domain.accepts_insecure =
                     number::parse_bool(value).map_err(|error| wrong(value, error.to_string()))?;
             }
             "retry-delay" => {
@@ -234,8 +230,8 @@ mod tests {
         let settings = start(
             "start --discovery-srv=a --discovery-srv-name b --insecure-discovery --retry-delay 2s",
         );
-        assert_eq!((&*settings.discovery_srv, &*settings.discovery_srv_name), ("a", "b"));
-        assert!(settings.insecure_discovery && settings.retry_delay == Duration::from_secs(2));
+        assert_eq!((&*settings.domain.name, &*settings.domain.service_name), ("a", "b"));
+        assert!(settings.domain.accepts_insecure && settings.retry_delay == Duration::from_secs(2));
         assert!(start("start --endpoints=").endpoints.is_empty());
     }
 

@@ -6,7 +6,6 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -25,7 +24,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use crate::discovery::{self as clients, Domain};
+use crate::discovery as clients;
+pub use crate::discovery::Domain;
 use retcd_net::discovery::{self as dns, ClientRecord};
 
 /// How long connecting to a member may take.
@@ -44,13 +44,7 @@ pub struct Settings {
     pub listen_addr: String,
     /// `host:port`, or URLs with that part. Used if DNS discovery finds none.
     pub endpoints: Vec<String>,
-    /// The domain of DNS discovery; empty: none.
-    pub discovery_srv: String,
-    pub discovery_srv_name: String,
-    /// Use all records. Otherwise only those whose members have a valid TLS certificate.
-    pub insecure_discovery: bool,
-    /// The CAs for these certificates; empty: the system's.
-    pub trusted_ca_file: PathBuf,
+    pub domain: Domain,
     pub retry_delay: Duration,
 }
 
@@ -123,13 +117,7 @@ impl Endpoint {
 
 /// The endpoints by DNS discovery, or else by `--endpoints`.
 async fn endpoints(settings: &Settings) -> Result<Vec<Endpoint>, Error> {
-    let domain = Domain {
-        name: settings.discovery_srv.clone(),
-        service_name: settings.discovery_srv_name.clone(),
-        accepts_insecure: settings.insecure_discovery,
-        trusted_ca_file: settings.trusted_ca_file.clone(),
-    };
-    let discovered = clients::find::<Error>(&domain).await?;
+    let discovered = clients::find::<Error>(&settings.domain).await?;
     if discovered.is_empty() {
         return settings.endpoints.iter().map(|text| Endpoint::parse(text)).collect();
     }
