@@ -3,9 +3,10 @@
 use retcd_state_machine::history::{Conflict, HistoryRecord};
 
 use crate::head::{Head, Slot};
+use crate::history_dir::HistoryDir;
 use crate::place::is_invited_beside;
 use crate::plan::Surveyed;
-use crate::{Catalog, Error, HistoryName, Keys, Manifest, Store};
+use crate::{Catalog, Error, Keys, Manifest, Store};
 
 /// What a new cluster has in common with the one that it would replace. `--join` and restores give
 /// a cluster a new ID, but it keeps its peer URLs.
@@ -25,7 +26,7 @@ pub(crate) async fn check(
     let mut has_predecessor = false;
     for history in Catalog::histories(store).await? {
         let Manifest { history: record, writer, peer_urls, .. } =
-            match manifest(store, keys, history).await {
+            match manifest(HistoryDir { store, keys, history }).await {
                 Err(error) if error.is_refusal() => Manifest::default(),
                 manifest => manifest?.unwrap_or_default(),
             };
@@ -45,14 +46,10 @@ pub(crate) async fn check(
 }
 
 /// The head is quicker to read, but may be damaged or unencrypted.
-async fn manifest(
-    store: &Store,
-    keys: Option<&Keys>,
-    history: HistoryName,
-) -> Result<Option<Manifest>, Error> {
-    Ok(match Head::read_if_usable(store, keys, history, Slot::Latest).await? {
+async fn manifest(dir: HistoryDir<'_>) -> Result<Option<Manifest>, Error> {
+    Ok(match Head::read_if_usable(dir, Slot::Latest).await? {
         Some(head) => Some(head.manifest),
-        None => Surveyed::read(store, keys, history, false).await?.plan.manifest().cloned(),
+        None => Surveyed::read(dir, false).await?.plan.manifest().cloned(),
     })
 }
 

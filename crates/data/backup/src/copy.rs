@@ -20,10 +20,11 @@ use tokio::sync::watch;
 use tokio_stream::{Stream, StreamExt};
 
 use crate::catalog::Copy;
-use crate::names::{COMPLETE, CopyName, HistoryName, PROBE, part_name};
+use crate::history_dir::HistoryDir;
+use crate::names::{COMPLETE, CopyName, PROBE, part_name};
 use crate::section::{self, Head, SectionType};
 use crate::times::ConfirmedTime;
-use crate::{Error, Keys, Manifest, Store};
+use crate::{Error, Manifest, Store};
 
 /// How long a copy waits for the log. If the log cannot be written, the copy is needed all the more.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,18 +59,14 @@ pub(crate) struct CopyTimes {
 }
 
 /// Finds out whether the store takes copies now, and keeps them.
-pub(crate) async fn probe(
-    store: &Store,
-    keys: Option<&Keys>,
-    history: HistoryName,
-    time_ms: i64,
-) -> Result<(), Error> {
+pub(crate) async fn probe(dir: HistoryDir<'_>, time_ms: i64) -> Result<(), Error> {
+    let HistoryDir { store, keys, history } = dir;
     let mut sealed = Vec::new();
     let head = Head { kind: SectionType::Copy, cluster_id: history.cluster_id, index: 0, part: 0 };
     section::seal(head, &[], keys, &mut sealed)?;
     // A store may refuse to overwrite the last probe.
-    let dir = CopyName { index: 0, term: 0, revision: 0, time_ms };
-    let name = format!("{history}/copies/{dir}/{PROBE}");
+    let copy = CopyName { index: 0, term: 0, revision: 0, time_ms };
+    let name = format!("{history}/copies/{copy}/{PROBE}");
     store.put(&name, sealed).await?;
     if store.get(&name).await?.is_none() {
         let reason = "the store does not have it, right after it was written";
@@ -85,9 +82,7 @@ pub(crate) async fn probe(
 /// backup's log. Dropping its sender cancels the copy. `source` has the database, and the size of a
 /// part before it is compressed.
 pub(crate) async fn write(
-    store: &Store,
-    keys: Option<&Keys>,
-    history: HistoryName,
+    dir: HistoryDir<'_>,
     source: (Snapshot, usize),
     time_ms: i64,
     end: &CopyEnd,
@@ -95,14 +90,14 @@ pub(crate) async fn write(
 ) -> Result<CopyName, Error> {
     let Snapshot { index, term, revision, .. } = source.0;
     let name = CopyName { index, term, revision, time_ms };
-    let dir = format!("{history}/copies/{name}");
-    if is_complete(store, history, &name).await? {
+    let path = format!("{}/copies/{name}", dir.history);
+    if is_complete(dir, &name).await? {
         // The same state at the same time. What is removed below must not be this one.
         return Ok(name);
     }
-    let written = write_parts(store, keys, history, &dir, source, end, logged_index).await;
+    let written = write_parts(dir, &path, source, end, logged_index).await;
     if written.is_err()
-        && let Err(error) = remove(store, &dir).await
+        && let Err(error) = remove(dir.store, &path).await
     {
         tracing::debug!(%error, "could not remove the parts of a failed copy");
     }
@@ -116,9 +111,7 @@ pub(crate) async fn remove(store: &Store, dir: &str) -> Result<(), Error> {
 }
 
 async fn write_parts(
-    store: &Store,
-    keys: Option<&Keys>,
-    history: HistoryName,
+    HistoryDir { store, keys, history }: HistoryDir<'_>,
     dir: &str,
     (mut snapshot, part_bytes): (Snapshot, usize),
     end: &CopyEnd,
@@ -162,26 +155,20 @@ async fn write_parts(
     put(parts, COMPLETE, &serde_json::to_vec(end).expect("numbers have a JSON form")).await
 }
 
-pub(crate) async fn is_complete(
-    store: &Store,
-    history: HistoryName,
-    copy: &CopyName,
-) -> Result<bool, Error> {
-    Ok(store.get(&format!("{history}/copies/{copy}/{COMPLETE}")).await?.is_some())
+pub(crate) async fn is_complete(dir: HistoryDir<'_>, copy: &CopyName) -> Result<bool, Error> {
+    Ok(dir.store.get(&format!("{}/copies/{copy}/{COMPLETE}", dir.history)).await?.is_some())
 }
 
 /// Makes the database of a copy at `path`.
 pub(crate) async fn load(
-    store: &Store,
-    keys: Option<&Keys>,
-    history: HistoryName,
+    dir: HistoryDir<'_>,
     copy: &Copy,
     path: &Path,
     disk_keys: &encryption::Keys,
 ) -> Result<Replay, Error> {
-    if is_stream(&read_part(store, keys, history, copy, &part_name(0)).await?.1) {
+    if is_stream(&read_part(dir, copy, &part_name(0)).await?.1) {
         let mut receiver = RecordReceiver::create(path, &Options::with_keys(disk_keys))?;
-        read_parts(store, keys, history, copy, &mut |part| Ok(receiver.push(&part)?)).await?;
+        read_parts(dir, copy, &mut |part| Ok(receiver.push(&part)?)).await?;
         return Ok(Replay::of_loaded(receiver.end()?.1, path, disk_keys)?);
     }
     let to = &path.with_file_name("copy");
@@ -191,42 +178,38 @@ pub(crate) async fn load(
     // It needs no name, and so is not left behind.
     std::fs::remove_file(to).map_err(Error::io("remove", to))?;
     let mut append = |content: Vec<u8>| file.append(&content).map_err(Error::io("write", to));
-    read_parts(store, keys, history, copy, &mut append).await?;
+    read_parts(dir, copy, &mut append).await?;
     Ok(Replay::of(&BboltFile::of(file)?, path, disk_keys)?)
 }
 
 /// Reads a copy, part by part, and checks it.
 pub(crate) async fn read_parts(
-    store: &Store,
-    keys: Option<&Keys>,
-    history: HistoryName,
+    dir: HistoryDir<'_>,
     copy: &Copy,
     take: &mut (dyn FnMut(Vec<u8>) -> Result<(), Error> + Send),
 ) -> Result<(), Error> {
-    let (parts, _) = read_part(store, keys, history, copy, COMPLETE).await?;
+    let (parts, _) = read_part(dir, copy, COMPLETE).await?;
     for part in 0..parts {
-        take(read_part(store, keys, history, copy, &part_name(part)).await?.1)?;
+        take(read_part(dir, copy, &part_name(part)).await?.1)?;
     }
     Ok(())
 }
 
 /// Reads only the end of a copy, and checks its key, its history, and that all parts are listed.
 pub(crate) async fn check(
-    store: &Store,
-    keys: Option<&Keys>,
-    history: HistoryName,
+    dir: HistoryDir<'_>,
     copy: &Copy,
     record: Option<&HistoryRecord>,
 ) -> Result<CopyEnd, Error> {
-    let (parts, content) = read_part(store, keys, history, copy, COMPLETE).await?;
+    let (parts, content) = read_part(dir, copy, COMPLETE).await?;
     // A listing may have missed the last parts of a copy that was completed meanwhile.
     for part in copy.parts..parts {
-        read_part(store, keys, history, copy, &part_name(part)).await?;
+        read_part(dir, copy, &part_name(part)).await?;
     }
     let end: CopyEnd = serde_json::from_slice(&content).unwrap_or_default();
     let records = end.manifest.as_ref().zip(record);
     if records.is_some_and(|(found, own)| own.contradiction(&found.history).is_some()) {
-        let name = format!("{history}/copies/{}", copy.name);
+        let name = format!("{}/copies/{}", dir.history, copy.name);
         return Err(Error::Damaged { name, reason: "it belongs to another history" });
     }
     Ok(end)
@@ -234,9 +217,7 @@ pub(crate) async fn check(
 
 /// The number of a part, and its content.
 async fn read_part(
-    store: &Store,
-    keys: Option<&Keys>,
-    history: HistoryName,
+    HistoryDir { store, keys, history }: HistoryDir<'_>,
     copy: &Copy,
     object: &str,
 ) -> Result<(u32, Vec<u8>), Error> {

@@ -8,6 +8,7 @@
 use retcd_state_machine::history::{Conflict, HistoryRecord};
 use serde::{Deserialize, Serialize};
 
+use crate::history_dir::HistoryDir;
 use crate::names::{HistoryName, Position};
 use crate::pace::{NUMBERED_HEAD_INTERVAL, Pace};
 use crate::section::{self, SectionType};
@@ -77,12 +78,8 @@ impl Slot<'_> {
 }
 
 impl Head {
-    pub(crate) async fn read(
-        store: &Store,
-        keys: Option<&Keys>,
-        history: HistoryName,
-        slot: Slot<'_>,
-    ) -> Result<Option<Head>, Error> {
+    pub(crate) async fn read(dir: HistoryDir<'_>, slot: Slot<'_>) -> Result<Option<Head>, Error> {
+        let HistoryDir { store, keys, history } = dir;
         let name = slot.name(history);
         let Some(bytes) = store.get(&name).await? else { return Ok(None) };
         let (section, json) = section::open(&mut &bytes[..], keys, &name)?;
@@ -93,27 +90,21 @@ impl Head {
 
     /// As [`read`](Self::read), but a head that is damaged or has another key counts as missing.
     pub(crate) async fn read_if_usable(
-        store: &Store,
-        keys: Option<&Keys>,
-        history: HistoryName,
+        dir: HistoryDir<'_>,
         slot: Slot<'_>,
     ) -> Result<Option<Head>, Error> {
-        if_usable(Head::read(store, keys, history, slot).await)
+        if_usable(Head::read(dir, slot).await)
     }
 
     /// The newer one of `latest` and the last numbered head.
-    pub(crate) async fn read_newest(
-        store: &Store,
-        keys: Option<&Keys>,
-        history: HistoryName,
-    ) -> Result<Option<Head>, Error> {
-        let latest = Head::read(store, keys, history, Slot::Latest).await;
+    pub(crate) async fn read_newest(dir: HistoryDir<'_>) -> Result<Option<Head>, Error> {
+        let latest = Head::read(dir, Slot::Latest).await;
         let mut missing = None;
         // Upkeep removes a head once there is a newer one.
-        while let Some(number) = numbers(store, history, "").await?.pop()
+        while let Some(number) = numbers(dir.store, dir.history, "").await?.pop()
             && missing.as_ref() != Some(&number)
         {
-            match Head::read(store, keys, history, Slot::Numbered(&number)).await {
+            match Head::read(dir, Slot::Numbered(&number)).await {
                 Ok(None) => missing = Some(number),
                 _ if matches!(&latest, Ok(Some(it)) if it.number() > number) => break,
                 numbered => return numbered,
@@ -122,12 +113,8 @@ impl Head {
         latest
     }
 
-    pub(crate) async fn read_newest_usable(
-        store: &Store,
-        keys: Option<&Keys>,
-        history: HistoryName,
-    ) -> Result<Option<Head>, Error> {
-        if_usable(Head::read_newest(store, keys, history).await)
+    pub(crate) async fn read_newest_usable(dir: HistoryDir<'_>) -> Result<Option<Head>, Error> {
+        if_usable(Head::read_newest(dir).await)
     }
 
     /// A name that sorts by the progress of the log.
@@ -142,17 +129,11 @@ impl Head {
         self.confirmed.iter().flatten().map(|time| (*time, true)).chain(older)
     }
 
-    pub(crate) async fn write(
-        &self,
-        store: &Store,
-        keys: Option<&Keys>,
-        history: HistoryName,
-        slot: Slot<'_>,
-    ) -> Result<(), Error> {
+    pub(crate) async fn write(&self, dir: HistoryDir<'_>, slot: Slot<'_>) -> Result<(), Error> {
         let json = serde_json::to_vec(self).expect("numbers have a JSON form");
         let mut sealed = Vec::new();
-        section::seal(section_of(history), &json, keys, &mut sealed)?;
-        store.put(&slot.name(history), sealed).await
+        section::seal(section_of(dir.history), &json, dir.keys, &mut sealed)?;
+        dir.store.put(&slot.name(dir.history), sealed).await
     }
 
     pub(crate) fn applied(&self) -> u64 {
@@ -178,7 +159,7 @@ pub async fn is_running(
     keys: Option<&Keys>,
     history: HistoryName,
 ) -> Result<bool, Error> {
-    let read = async || Head::read_newest_usable(store, keys, history).await;
+    let read = async || Head::read_newest_usable(HistoryDir { store, keys, history }).await;
     let (before, start) = (read().await?, tokio::time::Instant::now());
     let is_numbered = before.as_ref().is_some_and(|head| head.is_numbered);
     let interval = if is_numbered { NUMBERED_HEAD_INTERVAL } else { Pace::of(store).head };

@@ -41,6 +41,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod head;
+mod history_dir;
 mod keys;
 mod log;
 mod names;

@@ -8,10 +8,11 @@ use retcd_api::raftpb::{Entry, EntryType};
 use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::history::HistoryRecord;
 
-use crate::names::{HistoryName, LogName, Position};
+use crate::history_dir::HistoryDir;
+use crate::names::{LogName, Position};
 use crate::section::{self, SectionType};
 use crate::times::ConfirmedTime;
-use crate::{Error, Keys, Store};
+use crate::{Error, Keys};
 
 /// Entries that were applied together.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -101,9 +102,7 @@ pub(crate) enum Check {
 /// Reads the log of one history.
 #[derive(Clone, Copy)]
 pub(crate) struct LogReader<'a, 'r> {
-    pub(crate) store: &'a Store,
-    pub(crate) keys: Option<&'a Keys>,
-    pub(crate) history: HistoryName,
+    pub(crate) dir: HistoryDir<'a>,
     /// Sections that contradict it are refused.
     pub(crate) record: Option<&'r HistoryRecord>,
 }
@@ -121,9 +120,9 @@ impl<'a> LogReader<'a, '_> {
         object: &LogName,
         check: Check,
     ) -> Result<Option<LogFile<'a>>, Error> {
-        let name = object.path(self.history);
-        let Some(rest) = self.store.get(&name).await? else { return Ok(None) };
-        let (keys, cluster_id) = (self.keys, self.history.cluster_id);
+        let name = object.path(self.dir.history);
+        let Some(rest) = self.dir.store.get(&name).await? else { return Ok(None) };
+        let (keys, cluster_id) = (self.dir.keys, self.dir.history.cluster_id);
         let sections = Sections { keys, cluster_id, name, rest, index: Some(object.before.index) };
         let mut checked = sections.clone();
         if check == Check::Last {

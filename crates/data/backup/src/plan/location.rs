@@ -7,6 +7,7 @@ use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::history::HistoryRecord;
 
 use super::{Cursor, Extent, Plan};
+use crate::history_dir::HistoryDir;
 use crate::log::{is_about_members, last_of};
 use crate::names::{HistoryName, Position};
 use crate::{Catalog, Error, Keys, Store};
@@ -60,7 +61,7 @@ impl<'a> Location<'a> {
         // The records in old copies show how several histories are related.
         let surveys = surveys || names.len() > 1;
         for history in names {
-            let read = Surveyed::read(store, keys, history, surveys).await;
+            let read = Surveyed::read(HistoryDir { store, keys, history }, surveys).await;
             histories.push(read.unwrap_or_else(|error| {
                 let plan = Plan::of(store, keys, Catalog { history, ..Catalog::default() });
                 Surveyed { plan, extent: Extent::default(), unreadable: Some(error) }
@@ -129,20 +130,15 @@ impl<'a> Location<'a> {
 }
 
 impl<'a> Surveyed<'a> {
-    pub(crate) async fn read(
-        store: &'a Store,
-        keys: Option<&'a Keys>,
-        name: HistoryName,
-        surveys: bool,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn read(dir: HistoryDir<'a>, surveys: bool) -> Result<Self, Error> {
         let read = async |keys| {
-            let mut plan = Plan::read(store, keys, name).await?;
+            let mut plan = Plan::read(HistoryDir { keys, ..dir }).await?;
             if surveys {
                 plan.check_manifests().await?;
             }
             Ok::<_, Error>((plan.extent().await?, plan))
         };
-        let (mut extent, mut plan) = read(keys).await?;
+        let (mut extent, mut plan) = read(dir.keys).await?;
         let mut unreadable = None;
         if extent.spans.is_empty() {
             let plain = plan.faults.iter().position(|it| matches!(it, Error::Unencrypted { .. }));

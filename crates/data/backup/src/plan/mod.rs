@@ -35,6 +35,7 @@ pub(crate) use self::objects::Cursor;
 pub use self::time::Bracket;
 use crate::catalog::{Catalog, Copy};
 use crate::head::{Head, Manifest, Proof, Slot};
+use crate::history_dir::HistoryDir;
 use crate::names::{CopyName, HistoryName, LogName, Position};
 use crate::{Error, Keys, Point, Store};
 
@@ -127,14 +128,11 @@ impl<'a> Plan<'a> {
     }
 
     /// Reads the names, the heads, the end of the newest copy, and overlapping objects after it.
-    async fn read(
-        store: &'a Store,
-        keys: Option<&'a Keys>,
-        history: HistoryName,
-    ) -> Result<Self, Error> {
+    async fn read(dir: HistoryDir<'a>) -> Result<Self, Error> {
+        let HistoryDir { store, keys, history } = dir;
         // The head is read first, so that a running writer's head is not ahead of the listing.
-        let latest = Head::read_newest(store, keys, history).await;
-        let rival = Head::read(store, keys, history, Slot::Rival).await;
+        let latest = Head::read_newest(dir).await;
+        let rival = Head::read(dir, Slot::Rival).await;
         let mut plan = Plan::of(store, keys, Catalog::read(store, history).await?);
         let lacks_head = matches!(latest, Ok(None));
         plan.head = latest.or_else(|error| plan.add_fault(error).map(|()| None))?;
@@ -171,6 +169,10 @@ impl<'a> Plan<'a> {
         self.listed.history
     }
 
+    pub(crate) fn dir(&self) -> HistoryDir<'a> {
+        HistoryDir { store: self.store, keys: self.keys, history: self.name() }
+    }
+
     /// The compressed size.
     pub fn bytes(&self) -> u64 {
         self.listed.bytes()
@@ -195,7 +197,7 @@ impl<'a> Plan<'a> {
 
     /// Returns whether the writer has recorded another hash since the head was read.
     pub(crate) async fn read_newer_proof(&mut self) -> Result<bool, Error> {
-        let head = Head::read_newest_usable(self.store, self.keys, self.name()).await?;
+        let head = Head::read_newest_usable(self.dir()).await?;
         let Some(head) = head.filter(|it| it.proof != self.proof()) else { return Ok(false) };
         self.head = Some(head);
         self.list_again().await.map(|_| true)

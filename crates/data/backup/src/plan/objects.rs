@@ -40,8 +40,7 @@ impl<'a> Plan<'a> {
             for copy in self.usable.copies.clone() {
                 let is_replacement = copies.is_empty() || copy.position() <= end;
                 if (is_replacement || self.usable.copies[0] == copy) && copies.insert(copy.name) {
-                    let (store, keys, history) = (self.store, self.keys, self.name());
-                    let read = copy::read_parts(store, keys, history, &copy, &mut |_| Ok(())).await;
+                    let read = copy::read_parts(self.dir(), &copy, &mut |_| Ok(())).await;
                     if let Err(error) = read {
                         self.discard_copy(&copy, error).await?;
                     }
@@ -80,7 +79,7 @@ impl<'a> Plan<'a> {
         if self.usable.copies.iter().all(|it| it.name != copy.name) {
             return Ok(None);
         }
-        match copy::check(self.store, self.keys, self.name(), copy, self.record()).await {
+        match copy::check(self.dir(), copy, self.record()).await {
             Ok(end) => {
                 let records = end.manifest.iter().map(|it| it.history.clone());
                 self.other_records.extend(records);
@@ -97,7 +96,7 @@ impl<'a> Plan<'a> {
         self.usable.copies.retain(|it| it.name != copy.name);
         self.discarded_copies.insert(copy.name);
         let is_gone = matches!(error, Error::Damaged { .. })
-            && matches!(copy::is_complete(self.store, self.name(), &copy.name).await, Ok(false));
+            && matches!(copy::is_complete(self.dir(), &copy.name).await, Ok(false));
         if is_gone {
             self.expiries += 1;
             if self.expiries > EXPIRIES_MAX + self.listed.copies.len() {
@@ -143,8 +142,7 @@ impl<'a> Plan<'a> {
         if !self.usable.has(name) {
             return Ok(None);
         }
-        let Plan { store, keys, .. } = *self;
-        let reader = LogReader { store, keys, history: self.name(), record: self.record() };
+        let reader = LogReader { dir: self.dir(), record: self.record() };
         match reader.read(name, check).await {
             Ok(Some(file)) => return Ok(Some(file)),
             Ok(None) => drop(self.list_again().await?),

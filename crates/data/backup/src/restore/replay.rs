@@ -89,7 +89,7 @@ async fn load(plan: &mut Plan<'_>, start: Start, work: Work<'_>) -> Result<Optio
     if plan.check_copy(&copy).await?.is_none() {
         return Ok(None);
     }
-    match copy::load(plan.store, plan.keys, plan.name(), &copy, path, work.keys).await {
+    match copy::load(plan.dir(), &copy, path, work.keys).await {
         Ok(replay) => {
             let index = replay.reader().applied_index();
             if index == copy.position().index {

@@ -27,6 +27,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::{Stream, StreamExt};
 
 use self::faulty_store::{Faults, FaultyStore};
+use crate::history_dir::HistoryDir;
 use crate::names::COMPLETE;
 use crate::plan::{Cursor, Location, Start, Target};
 use crate::writer::{LAG_MAX, Member, Memory, Retention, Settings, Snapshot, Status, Writer};
@@ -314,7 +315,7 @@ impl Cluster {
             file.extend::<Vec<u8>>(part);
             Ok(())
         };
-        copy::read_parts(&store, keys, plan.name(), &best, take).await?;
+        copy::read_parts(plan.dir(), &best, take).await?;
         assert_eq!(file, best.position().index.to_string().repeat(100).into_bytes());
         let mut last = best.position();
         let mut cursor = Cursor::default();

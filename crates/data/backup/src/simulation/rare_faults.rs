@@ -18,6 +18,10 @@ const HISTORY: HistoryName = HistoryName { cluster_id: CLUSTER_ID, earlier: 0 };
 const NEXT_HISTORY: HistoryName = HistoryName { earlier: 1, ..HISTORY };
 const SECOND: Duration = Duration::from_secs(1);
 
+fn plain(store: &Store) -> HistoryDir<'_> {
+    HistoryDir { store, keys: None, history: HISTORY }
+}
+
 fn position(index: u64) -> Position {
     Position { term: index.min(1), index }
 }
@@ -50,7 +54,9 @@ async fn write_copy(
     let file = Box::pin(tokio_stream::iter([Ok("database".into())]));
     let source = (Snapshot { index, term: 1, revision: 1, file }, 1 << 20);
     let ((_sender, logged), end) = (tokio::sync::watch::channel(index), copy::CopyEnd::default());
-    let name = copy::write(store, keys, history, source, now_ms(), &end, &logged).await.unwrap();
+    let name = copy::write(HistoryDir { store, keys, history }, source, now_ms(), &end, &logged)
+        .await
+        .unwrap();
     format!("{history}/copies/{name}")
 }
 
@@ -166,7 +172,7 @@ fn a_drill_without_a_usable_hash_takes_one_that_was_recorded_meanwhile() {
         member.apply(&[1, 2].map(|index| Entry { term: 1, index, ..Entry::default() })).unwrap();
         let proof = Proof { position: position(2), revision: 1, hash: member.hash().unwrap() };
         let head = Head { last: position(2), proof: Some(proof), ..Head::default() };
-        head.write(&store, None, HISTORY, Slot::Latest).await.unwrap();
+        head.write(plain(&store), Slot::Latest).await.unwrap();
         let work = Work { database: &dir.path().join("db"), keys };
         assert_eq!(prove(&mut plan, work).await.unwrap(), proof);
     });
@@ -197,7 +203,7 @@ fn verify_checks_the_objects_that_upkeep_puts_in_place_meanwhile() {
             for index in 1..=4 {
                 write_entry(&store, index, "", None).await;
             }
-            Head::default().write(&store, None, HISTORY, Slot::Latest).await.unwrap();
+            Head::default().write(plain(&store), Slot::Latest).await.unwrap();
             let old_copy = write_copy(&store, None, HISTORY, 1).await;
             let mut history = read(&store, None).await;
             let replacement = if is_copy {
@@ -255,7 +261,7 @@ fn the_end_is_unconfirmed_if_the_head_is_much_later_than_the_last_pair() {
             let store = FaultyStore::default().open();
             write_entry(&store, 1, "", Some(ConfirmedTime::at(1, 10_000))).await;
             let head = Head { time_ms, confirmed: Some(Vec::new()), ..Head::default() };
-            head.write(&store, None, HISTORY, Slot::Latest).await.unwrap();
+            head.write(plain(&store), Slot::Latest).await.unwrap();
             let span = read(&store, None).await.extent.spans[0];
             assert_eq!((span.last.time_ms, span.is_end_confirmed), expected);
         });
@@ -267,7 +273,7 @@ fn numbered_heads_are_outdated_once_the_store_accepts_overwrites_again() {
     simulate(async {
         let mut cluster = Cluster::new();
         let store = cluster.store();
-        let newest = async || Head::read_newest(&store, None, HISTORY).await.unwrap().unwrap();
+        let newest = async || Head::read_newest(plain(&store)).await.unwrap().unwrap();
         cluster.start(1, &[]).await;
         for is_write_once in [true, false] {
             cluster.store.has(Faults { is_write_once, ..Faults::default() });
@@ -277,7 +283,7 @@ fn numbered_heads_are_outdated_once_the_store_accepts_overwrites_again() {
         cluster.stop(1).await;
         // Only `latest` records that the clock was ahead, and the next writer must carry that on.
         let head = Head { latest_ms: now_ms() + 3_600_000, ..newest().await };
-        head.write(&store, None, HISTORY, Slot::Latest).await.unwrap();
+        head.write(plain(&store), Slot::Latest).await.unwrap();
         cluster.start(1, &[]).await;
         cluster.run(MINUTE, SECOND * 5).await;
         assert!(newest().await.time_ms > head.time_ms);

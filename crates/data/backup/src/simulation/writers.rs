@@ -231,17 +231,10 @@ fn without_a_key_nothing_is_written_beside_any_encrypted_object() {
         let member = FakeMember { id: 1, shared: cluster.shared.clone() };
         let snapshot = member.snapshot().await.unwrap();
         let (_sender, logged_index) = tokio::sync::watch::channel(snapshot.index);
-        copy::write(
-            &store,
-            None,
-            history,
-            (snapshot, 1 << 20),
-            now_ms(),
-            &copy::CopyEnd::default(),
-            &logged_index,
-        )
-        .await
-        .unwrap();
+        let dir = HistoryDir { store: &store, keys: None, history };
+        copy::write(dir, (snapshot, 1 << 20), now_ms(), &copy::CopyEnd::default(), &logged_index)
+            .await
+            .unwrap();
         let unencrypted = cluster.unencrypted().await;
         cluster.start(1, &[]).await;
         cluster.run(MINUTE, Duration::from_secs(1)).await;

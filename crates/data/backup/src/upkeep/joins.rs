@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use retcd_mutants::{Mutant, is_on};
 
 use super::Upkeep;
-use crate::catalog::LogObject;
+use crate::catalog::{Catalog, LogObject};
+use crate::history_dir::HistoryDir;
 use crate::log::{Check, LogFile, LogReader};
 use crate::names::{CopyName, LogName};
 use crate::{Error, section};
@@ -97,8 +98,8 @@ impl<'a> Upkeep<'a> {
 
     /// Reads and checks an object. `None` if it is unusable, or another member has joined it.
     async fn read(&mut self, name: &LogName) -> Result<Option<LogFile<'a>>, Error> {
-        let Upkeep { store, keys, record, .. } = *self;
-        let reader = LogReader { store, keys, history: self.catalog.history, record };
+        let Upkeep { store, keys, record, catalog: Catalog { history, .. }, .. } = *self;
+        let reader = LogReader { dir: HistoryDir { store, keys, history }, record };
         match reader.read(name, Check::All).await {
             Err(error @ Error::Store { .. }) if !error.is_archived() && !store.is_directory() => {
                 Err(error)

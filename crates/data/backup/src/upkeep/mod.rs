@@ -22,6 +22,7 @@ use tokio::time::Instant;
 pub use self::retention::Retention;
 pub(crate) use self::retention::{Leftovers, Policy};
 use crate::catalog::{Catalog, Copy};
+use crate::history_dir::HistoryDir;
 use crate::names::{CopyName, HistoryName, LogName};
 use crate::plan::Surveyed;
 use crate::{Error, Keys, Store, copy, head};
@@ -139,7 +140,8 @@ impl Upkeep<'_> {
             *seen = unseen;
         }
         if seen.2.is_none() && seen.1.elapsed() >= IDLE_MIN {
-            let earlier = Surveyed::read(self.store, self.keys, history, false).await?;
+            let dir = HistoryDir { store: self.store, keys: self.keys, history };
+            let earlier = Surveyed::read(dir, false).await?;
             seen.2 = Some(earlier.is_prefix_of(self.record.as_slice()));
         }
         let idle_ms = u64::try_from(self.policy.now_ms.saturating_sub(time_ms)).unwrap_or(0);
@@ -156,10 +158,10 @@ impl Upkeep<'_> {
         if is_on(Mutant::ExpireUnchecked) {
             return Ok(true);
         }
-        let (store, keys, history) = (self.store, self.keys, self.catalog.history);
+        let dir = HistoryDir { store: self.store, keys: self.keys, history: self.catalog.history };
         let read = async {
-            copy::check(store, keys, history, copy, self.record).await?;
-            copy::read_parts(store, keys, history, copy, &mut |_| Ok(())).await
+            copy::check(dir, copy, self.record).await?;
+            copy::read_parts(dir, copy, &mut |_| Ok(())).await
         };
         match read.await {
             Ok(()) => Ok(true),

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{Member, Memory, Writer};
 use crate::Error;
 use crate::copy::{self, CopyEnd, CopyTimes};
+use crate::history_dir::HistoryDir;
 use crate::names::{CopyName, HistoryName};
 use crate::place::{self, Sight};
 use crate::times::ConfirmedTime;
@@ -57,7 +58,8 @@ impl<M: Member> Writer<M> {
         let (logged_index, logged) = watch::channel(stored.index);
         let head = self.heads.first_attempt();
         let task = tokio::spawn(async move {
-            copy::probe(&store, keys.as_deref(), history, clock.now_ms()).await?;
+            let dir = HistoryDir { store: &store, keys: keys.as_deref(), history };
+            copy::probe(dir, clock.now_ms()).await?;
             head.await;
             let mut snapshot = member.snapshot().await?;
             // The member may have gone on meanwhile. If these entries are stored already, that does not matter.
@@ -70,7 +72,7 @@ impl<M: Member> Writer<M> {
             let times = CopyTimes { confirmed, latest_ms: clock.latest_ms() };
             let end = CopyEnd { manifest: Some(member.manifest()), times: Some(times) };
             let source = (snapshot, tail.object_bytes());
-            copy::write(&store, keys.as_deref(), history, source, time_ms, &end, &logged).await
+            copy::write(dir, source, time_ms, &end, &logged).await
         });
         self.copying = Some(Copying { history, logged_index, task });
     }

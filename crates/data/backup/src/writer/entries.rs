@@ -8,6 +8,7 @@ use tokio_stream::StreamExt;
 
 use super::tail::Next;
 use super::{CONFIRMATION_TIMEOUT, Member, Settings, Writer};
+use crate::history_dir::HistoryDir;
 use crate::log::last_of;
 use crate::log::{Check, LogContent, LogReader};
 use crate::names::{LogName, Position};
@@ -87,7 +88,8 @@ impl<M: Member> Writer<M> {
         if let Err(error) = store.put(&name.path(history), sealed).await {
             // A write-once store may have it from another member, or from an earlier attempt.
             let (keys, record) = (self.settings.keys.as_deref(), self.member.manifest().history);
-            let reader = LogReader { store, keys, history, record: Some(&record) };
+            let reader =
+                LogReader { dir: HistoryDir { store, keys, history }, record: Some(&record) };
             if !error.is_refusal() || !matches!(reader.read(&name, Check::All).await, Ok(Some(_))) {
                 return Err(error);
             }

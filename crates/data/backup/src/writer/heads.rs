@@ -13,6 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::lineage;
 use super::{CONFIRMATION_TIMEOUT, Member, Writer};
 use crate::head::{self, Head, Slot};
+use crate::history_dir::HistoryDir;
 use crate::pace::NUMBERED_HEAD_INTERVAL;
 use crate::place::Sight;
 use crate::{Error, Proof};
@@ -154,8 +155,8 @@ impl<M: Member> Writer<M> {
         let attempt = self.heads.first_attempt.clone().drop_guard();
         Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let _attempt = attempt;
-            let keys = keys.as_deref();
-            if Head::read_if_usable(&store, keys, history, Slot::Rival).await?.is_some() {
+            let dir = HistoryDir { store: &store, keys: keys.as_deref(), history };
+            if Head::read_if_usable(dir, Slot::Rival).await?.is_some() {
                 return Ok(Directory::Shared);
             }
             let mut number = number;
@@ -164,10 +165,10 @@ impl<M: Member> Writer<M> {
                 number = head::numbers(&store, history, own).await?.pop().or(number);
             }
             let slot = number.as_deref().map_or(Slot::Latest, Slot::Numbered);
-            let mut head = Head::read_if_usable(&store, keys, history, slot).await?;
+            let mut head = Head::read_if_usable(dir, slot).await?;
             if is_first && number.is_some() {
                 // The store may have accepted `latest` again since.
-                head = Head::read_newest_usable(&store, keys, history).await?;
+                head = Head::read_newest_usable(dir).await?;
             }
             let mut head = head.unwrap_or_default();
             let is_foreign = tokio::time::timeout(timeout, lineage::is_foreign(&head, &*member));
@@ -175,7 +176,7 @@ impl<M: Member> Writer<M> {
                 // An idle cluster's log is a prefix of its clone's. A new mark sets them apart.
                 let _ = tokio::time::timeout(timeout, member.remember_copy(is_mounted)).await;
                 let rival = Head { manifest: member.manifest(), last, ..Head::default() };
-                rival.write(&store, keys, history, Slot::Rival).await?;
+                rival.write(dir, Slot::Rival).await?;
                 return Ok(Directory::Shared);
             }
             clock.raise_latest(head.latest_ms);
@@ -190,10 +191,10 @@ impl<M: Member> Writer<M> {
             head.proof = proof.or(head.proof);
             (head.latest_ms, head.is_copying) = (clock.latest_ms(), is_copying);
             head.confirmed = Some(tail.confirmed(head.last.index, head.last.index));
-            match head.write(&store, keys, history, Slot::Latest).await {
+            match head.write(dir, Slot::Latest).await {
                 Err(error) if error.is_refusal() && !is_on(Mutant::OverwriteHead) => {
                     let number = head.number();
-                    head.write(&store, keys, history, Slot::Numbered(&number)).await?;
+                    head.write(dir, Slot::Numbered(&number)).await?;
                     Ok(Directory::Own { number: Some(number) })
                 }
                 written => written.map(|()| Directory::Own { number: None }),

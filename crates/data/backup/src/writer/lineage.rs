@@ -16,6 +16,7 @@ use super::tail::Tail;
 use crate::catalog::Catalog;
 use crate::encryption::check_key;
 use crate::head::{Head, Slot};
+use crate::history_dir::HistoryDir;
 use crate::log::{Check, LogReader};
 use crate::names::HistoryName;
 use crate::plan::Plan;
@@ -36,11 +37,12 @@ pub(crate) async fn newest_possible(
     histories: &[HistoryName],
 ) -> Result<Option<HistoryName>, Error> {
     for history in histories.iter().copied().rev() {
-        let is_foreign = match Head::read_newest_usable(store, keys, history).await? {
+        let dir = HistoryDir { store, keys, history };
+        let is_foreign = match Head::read_newest_usable(dir).await? {
             Some(head) => is_foreign(&head, member).await?,
             None => false,
         };
-        if !is_foreign && Head::read_if_usable(store, keys, history, Slot::Rival).await?.is_none() {
+        if !is_foreign && Head::read_if_usable(dir, Slot::Rival).await?.is_none() {
             return Ok(Some(history));
         }
     }
@@ -104,7 +106,8 @@ impl<M: Member> Own<'_, M> {
         let Some(object) = catalog.log.iter().max_by_key(|object| object.name.last) else {
             return Ok(false);
         };
-        let log = LogReader { store, keys: self.keys, history: catalog.history, record: None };
+        let dir = HistoryDir { store, keys: self.keys, history: catalog.history };
+        let log = LogReader { dir, record: None };
         let is_telling = |entry: &&Entry| !entry.data.is_empty();
         let read = async {
             let Some(mut file) = log.read(&object.name, Check::Last).await? else {

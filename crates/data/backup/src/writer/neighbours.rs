@@ -14,6 +14,7 @@ use super::{INSPECTION_INTERVAL, Member, Writer};
 use crate::Error;
 use crate::catalog::Catalog;
 use crate::head::{Head, Slot};
+use crate::history_dir::HistoryDir;
 use crate::names::HistoryName;
 
 /// The second scan comes early, but after a running writer has replaced its head.
@@ -98,8 +99,8 @@ impl<M: Member> Writer<M> {
             let (mut histories, mut heads) = (Catalog::histories(&store).await?, Vec::new());
             histories.retain(|history| !skipped.contains(history));
             for history in histories {
-                let head =
-                    Head::read_if_usable(&store, keys.as_deref(), history, Slot::Latest).await;
+                let dir = HistoryDir { store: &store, keys: keys.as_deref(), history };
+                let head = Head::read_if_usable(dir, Slot::Latest).await;
                 heads.extend(head?.map(|head| (history, head)));
             }
             Ok(heads)

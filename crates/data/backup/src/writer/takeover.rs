@@ -11,6 +11,7 @@ use super::neighbours::Neighbours;
 use super::{INSPECTION_INTERVAL, Member, Writer};
 use crate::catalog::{Catalog, LogObject};
 use crate::head::{Head, Slot};
+use crate::history_dir::HistoryDir;
 use crate::names::{HistoryName, LogName};
 use crate::upkeep::Findings;
 use crate::{Copy, Error, Store, bootstrap, encryption};
@@ -232,13 +233,12 @@ impl<M: Member> Writer<M> {
 
     /// The other writer's head, unless it is missing or the same as last time.
     async fn read_changed_head(&mut self, history: HistoryName) -> Result<Option<Head>, Error> {
-        let (Some(store), keys) = (&self.store, self.settings.keys.as_deref()) else {
-            return Ok(None);
-        };
+        let Some(store) = &self.store else { return Ok(None) };
+        let dir = HistoryDir { store, keys: self.settings.keys.as_deref(), history };
         // Only numbered heads need a listing, which costs more.
-        let mut head = Head::read_if_usable(store, keys, history, Slot::Latest).await?;
+        let mut head = Head::read_if_usable(dir, Slot::Latest).await?;
         if head.as_ref().map(|head| head.time_ms) <= self.last_head_ms {
-            head = Head::read_newest_usable(store, keys, history).await?;
+            head = Head::read_newest_usable(dir).await?;
         }
         let before = std::mem::replace(&mut self.last_head_ms, head.as_ref().map(|it| it.time_ms));
         Ok(head.filter(|head| Some(head.time_ms) != before))
