@@ -4,7 +4,6 @@ use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_client::{Client, Error};
 
 use super::text;
-use crate::failure;
 use crate::print::{Done, Reply};
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -17,9 +16,7 @@ pub(super) fn change(
     send: impl AsyncFnOnce(Client) -> Result<Option<ResponseHeader>, Error>,
 ) -> Result<(), Failure> {
     let session = Session::open(invocation)?;
-    let header = session
-        .block_on(send(session.client_without_default_timeout()))
-        .map_err(|error| failure::request(&error))?;
+    let header = session.call(send(session.client_without_default_timeout()))?;
     session.print(&Reply::Done(&Done { header, sentence: sentence.into() }))
 }
 

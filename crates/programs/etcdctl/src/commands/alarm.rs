@@ -2,7 +2,6 @@
 
 use retcd_api::etcdserverpb::AlarmResponse;
 
-use crate::failure;
 use crate::print::Reply;
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -24,9 +23,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::bad_args("alarm list command accepts no arguments"));
     }
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client().alarm_list())
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(session.client().alarm_list())?;
     session.print(&Reply::Alarm(&reply))
 }
 
@@ -37,12 +34,12 @@ fn disarm(invocation: &Invocation) -> Result<(), Failure> {
     }
     let session = Session::open(invocation)?;
     let client = session.client();
-    let disarmed = session.block_on(async {
+    let disarmed = session.call(async {
         let mut all = AlarmResponse::default();
         for alarm in client.alarm_list().await?.alarms {
             all.alarms.extend(client.alarm_disarm(alarm).await?.alarms);
         }
         Ok(all)
-    });
-    session.print(&Reply::Alarm(&disarmed.map_err(|error| failure::request(&error))?))
+    })?;
+    session.print(&Reply::Alarm(&disarmed))
 }

@@ -9,7 +9,6 @@ use retcd_api::etcdserverpb::{
 };
 use retcd_client::{Client, Error};
 
-use crate::failure;
 use crate::print::{Reply, write_out};
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -41,9 +40,7 @@ pub(super) const COMMAND: Command = Command {
 
 fn enable(invocation: &Invocation) -> Result<(), Failure> {
     let session = open(invocation, "auth enable")?;
-    session
-        .block_on(enable_with_role(&session.client()))
-        .map_err(|error| failure::request(&error))?;
+    session.call(enable_with_role(&session.client()))?;
     write_out(b"Authentication Enabled\n")
 }
 
@@ -62,17 +59,13 @@ async fn enable_with_role(client: &Client) -> Result<(), Error> {
 
 fn disable(invocation: &Invocation) -> Result<(), Failure> {
     let session = open(invocation, "auth disable")?;
-    session
-        .block_on(session.client().auth_disable(AuthDisableRequest {}))
-        .map_err(|error| failure::request(&error))?;
+    session.call(session.client().auth_disable(AuthDisableRequest {}))?;
     write_out(b"Authentication Disabled\n")
 }
 
 fn status(invocation: &Invocation) -> Result<(), Failure> {
     let session = open(invocation, "auth status")?;
-    let reply = session
-        .block_on(session.client().auth_status(AuthStatusRequest {}))
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(session.client().auth_status(AuthStatusRequest {}))?;
     session.print(&Reply::AuthStatus(&reply))
 }
 

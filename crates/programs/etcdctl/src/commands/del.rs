@@ -6,7 +6,6 @@ use retcd_api::etcdserverpb::DeleteRangeRequest;
 use retcd_client::{from_key_range, prefix_range};
 
 use super::{either_prefix_or_from_key, range_end_is_implied};
-use crate::failure;
 use crate::print::Reply;
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -31,9 +30,7 @@ const RANGE_DELAY: Duration = Duration::from_secs(2);
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let request = request(&invocation.flags, &invocation.args)?;
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client().delete_range(request))
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(session.client().delete_range(request))?;
     session.print(&Reply::DeleteRange(&reply))
 }
 

@@ -3,7 +3,6 @@
 use retcd_api::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::text;
-use crate::failure;
 use crate::print::Reply;
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -60,8 +59,6 @@ fn run(
     version: &str,
 ) -> Result<(), Failure> {
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client().downgrade(action, version))
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(session.client().downgrade(action, version))?;
     session.print(&Reply::Downgrade(name, &reply))
 }

@@ -119,8 +119,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
         if is_serializable { Consistency::Serializable } else { Consistency::Linearizable };
     let session = Session::open(invocation)?;
     let MemberList { reply, fallback } = if invocation.flags.is_changed("consistency") {
-        let reply = session.block_on(session.client().members(consistency));
-        MemberList { reply: reply.map_err(|error| failure::request(&error))?, fallback: None }
+        MemberList { reply: session.call(session.client().members(consistency))?, fallback: None }
     } else {
         MemberList::read(&session)?
     };
@@ -165,8 +164,7 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
         kinds.0.observers.extend(reply.member.as_ref().map(|member| member.id));
         reply
     } else {
-        let reply = session.block_on(session.client().add_member(urls, suffrage));
-        reply.map_err(|error| failure::request(&error))?
+        session.call(session.client().add_member(urls, suffrage))?
     };
     session.print(&Reply::MemberAdd(&reply, &kinds))?;
     match session.printer.format {
@@ -205,9 +203,7 @@ fn remove(invocation: &Invocation) -> Result<(), Failure> {
     }
     let id = only_id(invocation)?;
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client().member_remove(id))
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(session.client().member_remove(id))?;
     print_removal(&session, id, reply)
 }
 
@@ -222,9 +218,8 @@ fn remove_by_urls(invocation: &Invocation) -> Result<(), Failure> {
     }
     let session = Session::open(invocation)?;
     for url in &urls {
-        let removed =
-            session.block_on(remove_at(&session.client(), url, session.command_timeout()));
-        if let Some((id, reply)) = removed.map_err(|error| failure::request(&error))? {
+        let removed = session.call(remove_at(&session.client(), url, session.command_timeout()))?;
+        if let Some((id, reply)) = removed {
             print_removal(&session, id, reply)?;
         }
     }
@@ -267,9 +262,7 @@ fn update(invocation: &Invocation) -> Result<(), Failure> {
     let id = only_id(invocation)?;
     let urls = peer_urls(invocation)?;
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client().member_update(id, urls))
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(session.client().member_update(id, urls))?;
     let reply = MemberListResponse { header: reply.header, members: reply.members };
     session.print(&Reply::MemberChange(&MemberChange { id, done: "updated in", reply }))
 }
@@ -277,9 +270,7 @@ fn update(invocation: &Invocation) -> Result<(), Failure> {
 fn promote(invocation: &Invocation) -> Result<(), Failure> {
     let id = only_id(invocation)?;
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client().member_promote(id))
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(session.client().member_promote(id))?;
     let reply = MemberListResponse { header: reply.header, members: reply.members };
     session.print(&Reply::MemberChange(&MemberChange { id, done: "promoted in", reply }))
 }

@@ -41,7 +41,9 @@ mod user;
 mod version;
 pub(crate) mod watch;
 
-use crate::session::GLOBAL_FLAGS;
+use crate::failure;
+use crate::session::{GLOBAL_FLAGS, Session};
+use retcd_client::Error;
 use retcd_command_line::Failure;
 use retcd_command_line::{Action, Command, EXTRA, Flag};
 use retcd_go_format::number::{parse_int, parse_uint};
@@ -112,6 +114,13 @@ const HELP: Command = Command {
 /// Whether an answer must be linearizable.
 const CONSISTENCY: Flag =
     Flag::text("consistency", "l", "linearizable (l) or serializable (s)").one_of(&["l", "s"]);
+
+impl Session {
+    /// Waits for a request, whose error becomes the failure of the command.
+    fn call<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
+        self.block_on(request).map_err(|error| failure::request(&error))
+    }
+}
 
 /// The value of `--consistency`: whether one member may answer from its own data.
 fn is_serializable(consistency: &str) -> Result<bool, Failure> {

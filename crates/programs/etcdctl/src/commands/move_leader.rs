@@ -1,7 +1,6 @@
 //! `move-leader`: makes another member the leader.
 
 use super::member_id;
-use crate::failure;
 use crate::print::{Done, Reply};
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -23,14 +22,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     for endpoint in session.endpoints() {
         let client =
             session.client_of(endpoint).map_err(|error| Failure::bad_args(error.to_string()))?;
-        let status = session.block_on(client.status()).map_err(|error| failure::request(&error))?;
+        let status = session.call(client.status())?;
         let leader = status.leader;
         if status.header.is_none_or(|header| header.member_id != leader) {
             continue;
         }
-        let reply = session
-            .block_on(client.move_leader(target))
-            .map_err(|error| failure::request(&error))?;
+        let reply = session.call(client.move_leader(target))?;
         let sentence = format!("Leadership transferred from {leader:x} to {target:x}").into_bytes();
         return session.print(&Reply::MoveLeader(&Done { header: reply.header, sentence }));
     }

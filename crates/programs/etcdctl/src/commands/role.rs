@@ -11,7 +11,6 @@ use retcd_client::{Error, RpcError, prefix_end};
 
 use super::access::{change, no_arguments, only_name};
 use super::text;
-use crate::failure;
 use crate::print::{Reply, range};
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -86,22 +85,19 @@ fn delete(invocation: &Invocation) -> Result<(), Failure> {
 fn get(invocation: &Invocation) -> Result<(), Failure> {
     let role = only_name(invocation, "role get command requires role name as its argument")?;
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(
-            session
-                .client_without_default_timeout()
-                .role_get(AuthRoleGetRequest { role: role.clone() }),
-        )
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(
+        session
+            .client_without_default_timeout()
+            .role_get(AuthRoleGetRequest { role: role.clone() }),
+    )?;
     session.print(&Reply::RoleGet(&role, &reply))
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
     no_arguments(invocation, "role list command requires no arguments")?;
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client_without_default_timeout().role_list(AuthRoleListRequest {}))
-        .map_err(|error| failure::request(&error))?;
+    let reply =
+        session.call(session.client_without_default_timeout().role_list(AuthRoleListRequest {}))?;
     session.print(&Reply::RoleList(&reply))
 }
 

@@ -13,7 +13,6 @@ use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation, is_t
 
 use self::drawing::Drawing;
 use self::scan::{LEVELS_MAX, Scan};
-use crate::failure;
 use crate::print::Batched;
 use crate::print::color::{self, Line};
 use crate::session::Session;
@@ -97,7 +96,7 @@ fn print(
     let mut write = |line: Line| out.write(line.render(is_colored) + "\n");
     let (mut scan, mut has_unsplit_keys) = (Scan::new(prefix, layout, WINDOW_BYTES), false);
     loop {
-        session.block_on(read(&mut pages, &mut scan)).map_err(|error| failure::request(&error))?;
+        session.call(read(&mut pages, &mut scan))?;
         has_unsplit_keys |= scan.has_unsplit_keys();
         let (rows, next) = scan.finish();
         if std::mem::take(&mut fits_depth) {

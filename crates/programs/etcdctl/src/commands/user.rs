@@ -132,18 +132,15 @@ fn get(invocation: &Invocation) -> Result<(), Failure> {
     let name = only_name(invocation, "user get command requires user name as its argument")?;
     let session = Session::open(invocation)?;
     let client = session.client_without_default_timeout();
-    let reply = session
-        .block_on(client.user_get(AuthUserGetRequest { name: name.clone() }))
-        .map_err(|error| failure::request(&error))?;
+    let reply = session.call(client.user_get(AuthUserGetRequest { name: name.clone() }))?;
     if !invocation.flags.bool("detail") {
         return session.print(&Reply::UserGet(&name, &reply));
     }
     write_out(format!("User: {name}\n").as_bytes())?;
     for role in reply.roles {
         write_out(b"\n")?;
-        let permissions = session
-            .block_on(client.role_get(AuthRoleGetRequest { role: role.clone() }))
-            .map_err(|error| failure::request(&error))?;
+        let permissions =
+            session.call(client.role_get(AuthRoleGetRequest { role: role.clone() }))?;
         session.print(&Reply::RoleGet(&role, &permissions))?;
     }
     Ok(())
@@ -152,9 +149,8 @@ fn get(invocation: &Invocation) -> Result<(), Failure> {
 fn list(invocation: &Invocation) -> Result<(), Failure> {
     no_arguments(invocation, "user list command requires no arguments")?;
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client_without_default_timeout().user_list(AuthUserListRequest {}))
-        .map_err(|error| failure::request(&error))?;
+    let reply =
+        session.call(session.client_without_default_timeout().user_list(AuthUserListRequest {}))?;
     session.print(&Reply::UserList(&reply))
 }
 

@@ -50,8 +50,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     // A new password ends the caller's own login.
     plan.users.sort_by_key(|user| Some(user.name.as_str()) == session.user());
     let client = session.client_without_default_timeout();
-    let roles = session.block_on(client.role_list(pb::AuthRoleListRequest {}));
-    let roles = roles.map_err(|error| failure::request(&error))?.roles;
+    let roles = session.call(client.role_list(pb::AuthRoleListRequest {}))?.roles;
     if let Some((user, role)) = plan.missing_role(&roles) {
         return Err(Failure::bad_args(format!("user {user:?}: there is no role {role:?}")));
     }
