@@ -2,6 +2,7 @@
 
 use retcd_api::etcdserverpb::AlarmResponse;
 
+use super::access::no_arguments;
 use crate::print::Reply;
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -19,9 +20,7 @@ pub(super) const COMMAND: Command = Command {
 };
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("alarm list command accepts no arguments"));
-    }
+    no_arguments(invocation, "alarm list command accepts no arguments")?;
     let session = Session::open(invocation)?;
     let reply = session.call(session.client().alarm_list())?;
     session.print(&Reply::Alarm(&reply))
@@ -29,9 +28,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
 
 /// Disarms what is listed, and shows what was disarmed, without the headers of the many replies.
 fn disarm(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("alarm disarm command accepts no arguments"));
-    }
+    no_arguments(invocation, "alarm disarm command accepts no arguments")?;
     let session = Session::open(invocation)?;
     let client = session.client();
     let disarmed = session.call(async {

@@ -9,6 +9,7 @@ use retcd_api::etcdserverpb::{
 };
 use retcd_client::{Client, Error};
 
+use super::access::no_arguments;
 use crate::print::{Reply, write_out};
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -70,8 +71,6 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn open(invocation: &Invocation, name: &str) -> Result<Session, Failure> {
-    if invocation.args.is_empty() {
-        return Session::open(invocation);
-    }
-    Err(Failure::bad_args(format!("{name} command does not accept any arguments")))
+    no_arguments(invocation, &format!("{name} command does not accept any arguments"))?;
+    Session::open(invocation)
 }

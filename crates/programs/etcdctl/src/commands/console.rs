@@ -7,6 +7,7 @@ use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation
 use retcd_go_format::os_error;
 use tokio::net::TcpListener;
 
+use super::access::no_arguments;
 use crate::console::{Cluster, Console};
 use crate::diagnosis::Denial;
 use crate::failure;
@@ -31,9 +32,7 @@ pub(super) const COMMAND: Command = Command {
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("console command does not accept any arguments"));
-    }
+    no_arguments(invocation, "console command does not accept any arguments")?;
     let port = u16::try_from(invocation.flags.int("port"))
         .map_err(|_| Failure::bad_args("--port must be between 0 and 65535"))?;
     let session = Session::open(invocation)?;

@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, window};
 use retcd_go_format::os_error;
 
+use super::access::no_arguments;
 use super::member_id;
 use crate::doctor;
 use crate::password::Prompt;
@@ -40,9 +41,7 @@ pub(super) const COMMAND: Command = Command {
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("doctor command does not accept any arguments"));
-    }
+    no_arguments(invocation, "doctor command does not accept any arguments")?;
     let lost = lost_members(invocation.flags.text("lost"))?;
     let mut session = Session::open_without_login(invocation, Prompt::Stdout)?;
     let is_json = session.printer.simple_or_json()?;

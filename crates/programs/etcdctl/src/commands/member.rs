@@ -10,6 +10,7 @@ use retcd_api::etcdserverpb::{MemberListResponse, MemberRemoveResponse};
 use retcd_client::{Client, Code, Consistency, Error, RpcError, Suffrage};
 use retcd_net::Url;
 
+use super::access::no_arguments;
 use super::member_list::MemberList;
 use super::{is_serializable, member_id, text};
 use crate::failure;
@@ -93,9 +94,7 @@ const TOKEN: Command = Command {
 };
 
 fn token(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("member token takes no arguments"));
-    }
+    no_arguments(invocation, "member token takes no arguments")?;
     let session = Session::open(invocation)?;
     session.printer.simple_only()?;
     let token = session
@@ -208,9 +207,7 @@ fn remove(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn remove_by_urls(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("give either a member ID or --peer-urls"));
-    }
+    no_arguments(invocation, "give either a member ID or --peer-urls")?;
     let urls = parsed_urls(invocation, &PEER_URLS)?;
     // Also while the cluster is down.
     if urls.is_empty() {

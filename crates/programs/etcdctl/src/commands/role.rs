@@ -102,12 +102,10 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn grant(invocation: &Invocation) -> Result<(), Failure> {
-    let [role, kind, keys @ ..] = invocation.args.as_slice() else {
-        return Err(grant_arguments());
+    let (role, kind, keys) = match invocation.args.as_slice() {
+        [role, kind, keys @ ..] if !keys.is_empty() => (role, kind, keys),
+        _ => return Err(grant_arguments()),
     };
-    if keys.is_empty() {
-        return Err(grant_arguments());
-    }
     let kind = permission_type(&String::from_utf8_lossy(kind))?;
     let (key, range_end) = permission_range(keys, &invocation.flags)?;
     let wanted = Permission { perm_type: kind.into(), key, range_end };
