@@ -9,7 +9,6 @@
 //! The secret travels in a header, not in a cookie: a browser sends the cookies of 127.0.0.1 to every port, also to other users' servers.
 
 use std::cell::RefCell;
-use std::fmt::Write;
 
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, HOST};
@@ -77,10 +76,7 @@ fn secret() -> String {
     let mut bytes = [0; 20];
     let random = retcd_api::certificates::provider().secure_random;
     random.fill(&mut bytes).expect("the operating system has random numbers");
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    bytes.map(|byte: u8| format!("{byte:02x}")).concat()
 }
 
 #[cfg(test)]

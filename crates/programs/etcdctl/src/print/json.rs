@@ -49,7 +49,7 @@ fn to_json(reply: &Reply<'_>, hex: bool) -> String {
             if let Some(added) = &reply.member {
                 fields.json("member", member(added, kinds, hex));
             }
-            members(fields, &reply.members, kinds, hex);
+            array_unless_empty(fields, "members", &reply.members, |it| member(it, kinds, hex));
         }),
         Reply::MemberChange(change) => member_list(&change.reply, &Kinds::default(), hex),
         Reply::MoveLeader(done) | Reply::Done(done) => {
@@ -105,9 +105,14 @@ fn key_value(kv: &KeyValue) -> String {
     })
 }
 
-fn key_values(fields: &mut Fields, name: &str, key_values: &[KeyValue]) {
-    if !key_values.is_empty() {
-        fields.json(name, array(key_values.iter().map(key_value)));
+fn array_unless_empty<T>(
+    fields: &mut Fields,
+    name: &str,
+    items: &[T],
+    json: impl Fn(&T) -> String,
+) {
+    if !items.is_empty() {
+        fields.json(name, array(items.iter().map(json)));
     }
 }
 
@@ -123,7 +128,7 @@ fn put(reply: &PutResponse) -> String {
 fn range(reply: &RangeResponse) -> String {
     object(|fields| {
         header(fields, reply.header.as_ref());
-        key_values(fields, "kvs", &reply.kvs);
+        array_unless_empty(fields, "kvs", &reply.kvs, key_value);
         fields.true_only("more", reply.more);
         fields.number_unless_zero("count", reply.count);
     })
@@ -133,7 +138,7 @@ fn delete_range(reply: &DeleteRangeResponse) -> String {
     object(|fields| {
         header(fields, reply.header.as_ref());
         fields.number_unless_zero("deleted", reply.deleted);
-        key_values(fields, "prev_kvs", &reply.prev_kvs);
+        array_unless_empty(fields, "prev_kvs", &reply.prev_kvs, key_value);
     })
 }
 
@@ -150,13 +155,10 @@ fn txn(reply: &TxnResponse) -> String {
     object(|fields| {
         header(fields, reply.header.as_ref());
         fields.true_only("succeeded", reply.succeeded);
-        if !reply.responses.is_empty() {
-            let responses = reply.responses.iter().map(|op| {
-                let inner = op.response.as_ref().map_or_else(|| "{}".to_owned(), response);
-                object(|fields| fields.json("Response", inner))
-            });
-            fields.json("responses", array(responses));
-        }
+        array_unless_empty(fields, "responses", &reply.responses, |op| {
+            let inner = op.response.as_ref().map_or_else(|| "{}".to_owned(), response);
+            object(|fields| fields.json("Response", inner))
+        });
     })
 }
 
@@ -232,11 +234,7 @@ fn time_to_live(reply: &LeaseTimeToLiveResponse) -> String {
         fields.json("id", reply.id);
         fields.json("ttl", reply.ttl);
         fields.json("granted-ttl", reply.granted_ttl);
-        if reply.keys.is_empty() {
-            fields.json("keys", "null");
-        } else {
-            fields.json("keys", array(reply.keys.iter().map(|key| bytes(key))));
-        }
+        fields.json("keys", array_or_null(&reply.keys, |key| bytes(key)));
     })
 }
 
@@ -253,7 +251,7 @@ fn leases(reply: &LeaseLeasesResponse) -> String {
 fn member_list(reply: &MemberListResponse, kinds: &Kinds, hex: bool) -> String {
     object(|fields| {
         members_header(fields, reply.header.as_ref(), hex);
-        members(fields, &reply.members, kinds, hex);
+        array_unless_empty(fields, "members", &reply.members, |it| member(it, kinds, hex));
     })
 }
 
@@ -269,12 +267,6 @@ fn members_header(fields: &mut Fields, of_reply: Option<&ResponseHeader>, hex: b
         fields.number_unless_zero("raft_term", ids.raft_term);
     });
     fields.json("header", inner);
-}
-
-fn members(fields: &mut Fields, members: &[Member], kinds: &Kinds, hex: bool) {
-    if !members.is_empty() {
-        fields.json("members", array(members.iter().map(|one| member(one, kinds, hex))));
-    }
 }
 
 fn member(member: &Member, kinds: &Kinds, hex: bool) -> String {
@@ -390,9 +382,7 @@ fn alarms(reply: &AlarmResponse) -> String {
     };
     object(|fields| {
         header(fields, reply.header.as_ref());
-        if !reply.alarms.is_empty() {
-            fields.json("alarms", array(reply.alarms.iter().map(alarm)));
-        }
+        array_unless_empty(fields, "alarms", &reply.alarms, alarm);
     })
 }
 
@@ -406,9 +396,7 @@ fn role(reply: &AuthRoleGetResponse) -> String {
     };
     object(|fields| {
         header(fields, reply.header.as_ref());
-        if !reply.perm.is_empty() {
-            fields.json("perm", array(reply.perm.iter().map(permission)));
-        }
+        array_unless_empty(fields, "perm", &reply.perm, permission);
     })
 }
 
