@@ -38,13 +38,13 @@ const BATCH: usize = 512;
 /// Starts the spans of sampled calls and queues finished ones for the exporter.
 pub struct Tracer {
     settings: DistributedTracing,
-    queue: Mutex<Vec<FinishedSpan>>,
+    queue: Mutex<Vec<Span>>,
     /// Notified when the queue has [`BATCH`] spans.
     has_batch: Notify,
     metrics: Arc<Metrics>,
 }
 
-/// A running span with its finished children.
+/// A running or finished span.
 #[derive(Debug)]
 struct Span {
     context: Context,
@@ -52,9 +52,11 @@ struct Span {
     id: SpanId,
     name: &'static str,
     kind: otlp::SpanKind,
-    started: u64,
+    start: u64,
+    /// 0 while the span runs.
+    end: u64,
     attributes: Vec<Attribute>,
-    children: Vec<FinishedSpan>,
+    error: Option<String>,
 }
 
 /// The spans of a sampled call: one of the call, and one of its current request.
@@ -62,22 +64,10 @@ pub struct TracedCall {
     tracer: Arc<Tracer>,
     span: Span,
     request: Option<Span>,
+    /// The finished spans of its requests and their hops.
+    finished: Vec<Span>,
     /// The ids of the request's proposals.
     proposed: Vec<u64>,
-}
-
-/// A finished span.
-#[derive(Debug, Clone)]
-struct FinishedSpan {
-    trace: context::TraceId,
-    id: SpanId,
-    parent: Option<SpanId>,
-    name: &'static str,
-    kind: otlp::SpanKind,
-    start: u64,
-    end: u64,
-    attributes: Vec<Attribute>,
-    error: Option<String>,
 }
 
 impl Tracer {
@@ -107,19 +97,21 @@ impl Tracer {
             id: random_id(),
             name,
             kind: otlp::SpanKind::Server,
-            started: now(),
+            start: now(),
+            end: 0,
             attributes,
-            children: Vec::new(),
+            error: None,
         };
         Some(Box::new(TracedCall {
             tracer: self.clone(),
             span,
             request: None,
+            finished: Vec::new(),
             proposed: Vec::new(),
         }))
     }
 
-    fn enqueue(&self, spans: Vec<FinishedSpan>) {
+    fn enqueue(&self, spans: Vec<Span>) {
         let mut queue = self.queue.lock();
         let room = QUEUE_MAX.saturating_sub(queue.len());
         self.count_dropped(spans.len().saturating_sub(room));
@@ -159,23 +151,23 @@ impl TracedCall {
         if let Some(request) = self.request.take() {
             for id in self.proposed.drain(..) {
                 for HopInterval { hop, start, end } in self.tracer.metrics.timeline.hops_of(id) {
-                    let mut hop = request.child(hop.name(), Vec::new());
-                    hop.started = start;
-                    self.span.children.push(hop.finish(end, None));
+                    self.finished.push(Span {
+                        start,
+                        end,
+                        ..request.child(hop.name(), Vec::new())
+                    });
                 }
             }
-            self.span.children.push(request.finish(now(), error.map(str::to_owned)));
+            self.finished.push(request.finish(error));
         }
     }
 
     /// Finishes the call and queues its spans for the exporter.
     pub fn end(mut self, code: i64, error: Option<&str>) {
         self.answered(error);
-        let mut span = self.span;
-        span.attributes.push(Attribute::number("rpc.grpc.status_code", code));
-        let mut spans = std::mem::take(&mut span.children);
-        spans.push(span.finish(now(), error.map(str::to_owned)));
-        self.tracer.enqueue(spans);
+        self.span.attributes.push(Attribute::number("rpc.grpc.status_code", code));
+        self.finished.push(self.span.finish(error));
+        self.tracer.enqueue(self.finished);
     }
 }
 
@@ -187,24 +179,15 @@ impl Span {
             id: random_id(),
             name,
             kind: otlp::SpanKind::Internal,
-            started: now(),
+            start: now(),
+            end: 0,
             attributes,
-            children: Vec::new(),
+            error: None,
         }
     }
 
-    fn finish(self, ended: u64, error: Option<String>) -> FinishedSpan {
-        FinishedSpan {
-            trace: self.context.trace,
-            id: self.id,
-            parent: self.parent,
-            name: self.name,
-            kind: self.kind,
-            start: self.started,
-            end: ended,
-            attributes: self.attributes,
-            error,
-        }
+    fn finish(self, error: Option<&str>) -> Span {
+        Span { end: now(), error: error.map(str::to_owned), ..self }
     }
 }
 

@@ -5,6 +5,7 @@ use prost::Message;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request;
 
+use super::otlp::Any;
 use crate::metrics::is_read_only_txn;
 use retcd_routes::Rpc;
 
@@ -12,27 +13,20 @@ use retcd_routes::Rpc;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Attribute {
     pub(super) name: &'static str,
-    pub(super) value: Value,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Value {
-    Text(String),
-    Number(i64),
-    Bool(bool),
+    pub(super) value: Any,
 }
 
 impl Attribute {
     pub(super) fn text(name: &'static str, text: impl Into<String>) -> Self {
-        Self { name, value: Value::Text(text.into()) }
+        Self { name, value: Any::Text(text.into()) }
     }
 
     pub(super) fn number(name: &'static str, number: i64) -> Self {
-        Self { name, value: Value::Number(number) }
+        Self { name, value: Any::Number(number) }
     }
 
     pub(super) fn bool(name: &'static str, value: bool) -> Self {
-        Self { name, value: Value::Bool(value) }
+        Self { name, value: Any::Bool(value) }
     }
 
     fn bytes(name: &'static str, bytes: &[u8]) -> Self {

@@ -7,7 +7,7 @@ use prost::Message;
 use retcd_client::{Client, Error};
 use tokio_util::sync::CancellationToken;
 
-use super::{FinishedSpan, QUEUE_MAX, Tracer, otlp};
+use super::{QUEUE_MAX, Span, Tracer, otlp};
 
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 /// The interval of exports while the queue has less than a batch.
@@ -68,7 +68,7 @@ impl Exporter {
     }
 
     /// Returns unsent spans to the front of the queue and drops those beyond its limit.
-    fn put_back(&self, mut spans: Vec<FinishedSpan>) {
+    fn put_back(&self, mut spans: Vec<Span>) {
         let mut queue = self.tracer.queue.lock();
         spans.append(&mut queue);
         self.tracer.count_dropped(spans.len().saturating_sub(QUEUE_MAX));
@@ -76,7 +76,7 @@ impl Exporter {
         *queue = spans;
     }
 
-    async fn send(&self, spans: &[FinishedSpan], limit: Duration) -> Result<(), Error> {
+    async fn send(&self, spans: &[Span], limit: Duration) -> Result<(), Error> {
         let request = otlp::export_request(&self.tracer.settings, spans).encode_to_vec();
         let collector = self.collector.clone()?.with_timeout(limit);
         // Repeated, the collector could have the spans twice.

@@ -6,8 +6,7 @@
 use prost::{Message, Oneof};
 use retcd_config::DistributedTracing;
 
-use super::FinishedSpan;
-use super::attributes::{Attribute, Value};
+use super::attributes::Attribute;
 
 /// `Server` is the span of a client's call, `Internal` a part of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,8 +114,9 @@ pub(super) enum Any {
 /// The request that carries these spans.
 pub(super) fn export_request(
     settings: &DistributedTracing,
-    spans: &[FinishedSpan],
+    spans: &[super::Span],
 ) -> ExportTraceServiceRequest {
+    let text = |name, text: &String| key_value(&Attribute::text(name, text));
     let mut attributes = vec![text("service.name", &settings.service_name)];
     attributes.extend(settings.instance_id.as_ref().map(|id| text("service.instance.id", id)));
     let scope = Scope { name: "retcd".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() };
@@ -129,35 +129,24 @@ pub(super) fn export_request(
     }
 }
 
-fn text(key: &str, value: &str) -> KeyValue {
-    let value = AnyValue { value: Some(Any::Text(value.to_owned())) };
-    KeyValue { key: key.to_owned(), value: Some(value) }
+fn key_value(attribute: &Attribute) -> KeyValue {
+    let value = AnyValue { value: Some(attribute.value.clone()) };
+    KeyValue { key: attribute.name.to_owned(), value: Some(value) }
 }
 
-impl From<&Attribute> for KeyValue {
-    fn from(attribute: &Attribute) -> Self {
-        let value = match &attribute.value {
-            Value::Text(text) => Any::Text(text.clone()),
-            Value::Number(number) => Any::Number(*number),
-            Value::Bool(value) => Any::Bool(*value),
-        };
-        KeyValue { key: attribute.name.to_owned(), value: Some(AnyValue { value: Some(value) }) }
-    }
-}
-
-impl From<&FinishedSpan> for Span {
-    fn from(ended: &FinishedSpan) -> Self {
+impl From<&super::Span> for Span {
+    fn from(ended: &super::Span) -> Self {
         let parent = ended.parent.map(|parent| parent.to_be_bytes().to_vec());
         let status = |message: &String| Status { message: message.clone(), code: STATUS_ERROR };
         Span {
-            trace_id: ended.trace.to_be_bytes().to_vec(),
+            trace_id: ended.context.trace.to_be_bytes().to_vec(),
             span_id: ended.id.to_be_bytes().to_vec(),
             parent_span_id: parent.unwrap_or_default(),
             name: ended.name.to_owned(),
             kind: ended.kind as i32,
             start_time_unix_nano: ended.start,
             end_time_unix_nano: ended.end,
-            attributes: ended.attributes.iter().map(KeyValue::from).collect(),
+            attributes: ended.attributes.iter().map(key_value).collect(),
             status: ended.error.as_ref().map(status),
         }
     }

@@ -6,7 +6,6 @@ use prost::Message;
 use retcd_api::etcdserverpb as pb;
 use tokio_util::sync::CancellationToken;
 
-use super::attributes::Value;
 use super::otlp::Any;
 use super::*;
 use crate::metrics::Hop;
@@ -94,10 +93,10 @@ fn request_spans_have_etcd_s_attributes() {
         attributes.iter().find(|attribute| attribute.name == name).unwrap().value.clone()
     };
     assert_eq!(name, "txn");
-    assert_eq!(value("success_first_key"), Value::Text("k".to_owned()));
-    assert_eq!(value("success_first_type"), Value::Text("put".to_owned()));
-    assert_eq!(value("success_len"), Value::Number(1));
-    assert_eq!(value("read_only"), Value::Bool(false));
+    assert_eq!(value("success_first_key"), Any::Text("k".to_owned()));
+    assert_eq!(value("success_first_type"), Any::Text("put".to_owned()));
+    assert_eq!(value("success_len"), Any::Number(1));
+    assert_eq!(value("read_only"), Any::Bool(false));
     let cancel = encoded(&|| {
         let cancel = pb::WatchCancelRequest { watch_id: 1 };
         let request_union = Some(pb::watch_request::RequestUnion::CancelRequest(cancel));
