@@ -270,8 +270,8 @@ impl Metrics {
     reason = "whole numbers, parsed from /proc"
 )]
 pub fn memory_and_files() -> (u64, u64, u64) {
-    let (resident, reserved, files) = process::Process::read().memory_and_files();
-    (resident as u64, reserved as u64, files as u64)
+    let process::Process { resident_bytes, virtual_bytes, max_fds, .. } = process::Process::read();
+    (resident_bytes.get() as u64, virtual_bytes.get() as u64, max_fds.get() as u64)
 }
 
 /// The CPU time of this process.

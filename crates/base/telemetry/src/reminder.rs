@@ -17,10 +17,15 @@ impl Reminder {
 
     /// Returns true at most once per interval.
     pub fn is_due(&mut self) -> bool {
+        self.is_due_every(INTERVAL)
+    }
+
+    /// Like [`Self::is_due`], with another interval.
+    pub fn is_due_every(&mut self, interval: Duration) -> bool {
         let now = Instant::now();
         let is_due = self.next.is_none_or(|next| now >= next);
         if is_due {
-            self.next = Some(now + INTERVAL);
+            self.next = Some(now + interval);
         }
         is_due
     }

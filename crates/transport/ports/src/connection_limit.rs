@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use retcd_net::descriptors;
+use retcd_telemetry::reminder::Reminder;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -83,7 +84,7 @@ pub struct ConnectionLimit {
     max: usize,
     /// For the log.
     kind: &'static str,
-    reports: Arc<Mutex<Reports>>,
+    reports: Arc<Mutex<Reminder>>,
     /// The connections that may be evicted, oldest first.
     evictable: Arc<Mutex<VecDeque<(Instant, CancellationToken)>>>,
 }
@@ -105,7 +106,7 @@ impl ConnectionLimit {
         if let Ok(slot) = self.slots.clone().try_acquire_owned() {
             return slot;
         }
-        if self.reports.lock().is_due() {
+        if self.reports.lock().is_due_every(REPORT_INTERVAL) {
             tracing::warn!(
                 connections = self.max,
                 open_files_limit = descriptors::limit(),
@@ -144,34 +145,17 @@ impl ConnectionLimit {
 /// Accepts that fail: one after the other as long as the cause lasts, most likely a machine without free descriptors.
 #[derive(Debug, Default)]
 pub struct AcceptFailures {
-    reports: Reports,
+    reports: Reminder,
 }
 
 impl AcceptFailures {
     /// Reports the failure, unless it has just done so, and waits a little.
     pub async fn pause(&mut self, error: &io::Error, address: &impl Display) {
-        if self.reports.is_due() {
+        if self.reports.is_due_every(REPORT_INTERVAL) {
             let open_files_limit = descriptors::limit();
             tracing::warn!(%error, %address, open_files_limit, "could not accept a connection; trying again");
         }
         tokio::time::sleep(ACCEPT_PAUSE).await;
-    }
-}
-
-/// When a problem that goes on was last reported.
-#[derive(Debug, Default)]
-struct Reports {
-    last: Option<Instant>,
-}
-
-impl Reports {
-    /// Whether to report now, which counts as done.
-    fn is_due(&mut self) -> bool {
-        let is_due = self.last.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
-        if is_due {
-            self.last = Some(Instant::now());
-        }
-        is_due
     }
 }
 
@@ -206,8 +190,8 @@ mod tests {
 
     #[test]
     fn a_lasting_problem_is_reported_once_in_a_while() {
-        let mut reports = Reports::default();
-        assert!(reports.is_due());
-        assert!(!reports.is_due());
+        let mut reports = Reminder::default();
+        assert!(reports.is_due_every(REPORT_INTERVAL));
+        assert!(!reports.is_due_every(REPORT_INTERVAL));
     }
 }

@@ -14,8 +14,8 @@ pub(super) struct Process {
     cpu_seconds: Total,
     pub(super) open_fds: Gauge,
     pub(super) max_fds: Gauge,
-    resident_bytes: Gauge,
-    virtual_bytes: Gauge,
+    pub(super) resident_bytes: Gauge,
+    pub(super) virtual_bytes: Gauge,
     max_virtual_bytes: Gauge,
     start_time: Gauge,
     received_bytes: Total,
@@ -100,11 +100,6 @@ impl Process {
                 _ => {}
             }
         }
-    }
-
-    /// Resident and virtual memory in bytes, and the limit of open files.
-    pub(super) fn memory_and_files(&self) -> (f64, f64, f64) {
-        (self.resident_bytes.get(), self.virtual_bytes.get(), self.max_fds.get())
     }
 
     pub(super) fn rows(&self) -> [Row<'_>; 9] {
