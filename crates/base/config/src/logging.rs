@@ -16,7 +16,6 @@ pub mod rotation;
 mod sampling;
 
 use std::cell::RefCell;
-use std::error::Error as StdError;
 use std::fmt::{self, Write as _};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -159,9 +158,9 @@ pub fn install(settings: &Settings) -> Result<(), Error> {
 
 /// A list of texts as a field: `urls = %logging::strings(&urls)`.
 pub fn strings<T: AsRef<str>>(texts: &[T]) -> impl fmt::Display {
-    let mut json = String::new();
+    let mut json = String::from(RAW_MARK);
     push_list(&mut json, texts);
-    Raw(json)
+    json
 }
 
 /// Many fields, or such whose names are known at run time only: `fields = %list`. They stand in the line like others.
@@ -223,16 +222,8 @@ pub fn time(time: SystemTime) -> String {
     format_for_log(&local(time)).to_string()
 }
 
-/// JSON that is not to be quoted again. The mark in front says so to the layer, which checks it before.
-struct Raw(String);
-
+/// In front of JSON that is not to be quoted again. It says so to the layer, which checks it before.
 const RAW_MARK: char = '\0';
-
-impl fmt::Display for Raw {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{RAW_MARK}{}", self.0)
-    }
-}
 
 /// Writes each event as a line.
 struct LineLayer {
@@ -502,10 +493,6 @@ impl Visit for Fields {
         self.push_text(field, value);
     }
 
-    fn record_error(&mut self, field: &Field, value: &(dyn StdError + 'static)) {
-        self.push_text(field, &value.to_string());
-    }
-
     fn record_i64(&mut self, field: &Field, value: i64) {
         self.push(field, |json| push(json, value));
     }
@@ -612,7 +599,7 @@ mod tests {
                 ok = true,
                 rate = 0.5,
                 took = %took(Duration::from_micros(1500)),
-                error = &error as &(dyn StdError + 'static),
+                error = &error as &(dyn std::error::Error + 'static),
                 urls = %strings(&["http://a:1", "b\"c"]),
                 "start time" = "x",
                 "ready to serve client requests"

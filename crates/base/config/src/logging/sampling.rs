@@ -44,9 +44,7 @@ impl Sampler {
         };
         let counter = usize::try_from(message % COUNTERS as u64).unwrap_or_default();
         let counter = &self.counters[counter];
-        let before =
-            counter.try_update(Ordering::Relaxed, Ordering::Relaxed, |counter| Some(next(counter)));
-        next(before.unwrap_or_else(|unchanged| unchanged)) - second
+        next(counter.update(Ordering::Relaxed, Ordering::Relaxed, next)) - second
     }
 }
 
