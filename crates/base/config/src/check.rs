@@ -104,7 +104,7 @@ pub(super) fn check(
 
     let mut config = Config {
         data_dir,
-        wal_dir: Some(settings.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from),
+        wal_dir: optional_path(&settings, "wal-dir"),
         unsafe_no_fsync: settings.bool("unsafe-no-fsync"),
         memory_mlock: settings.bool("memory-mlock"),
         listen_peer_urls: urls.listen_peer,
@@ -183,8 +183,7 @@ pub(super) fn check(
         warning_apply_duration: settings.duration("warning-apply-duration"),
         warning_unary_request_duration: settings.duration("warning-unary-request-duration"),
         backup: backup(&settings)?,
-        auto_disarm_after: Some(settings.duration("auto-disarm-after"))
-            .filter(|after| !after.is_zero()),
+        auto_disarm_after: unless_zero(settings.duration("auto-disarm-after")),
         self_heal: settings.bool("self-heal"),
         compress_values: settings.bool("compress-values"),
         console: console(&settings)?,

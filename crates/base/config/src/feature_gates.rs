@@ -115,7 +115,11 @@ impl FeatureGates {
     /// Not such a list, or gates that contradict each other.
     pub fn parse(text: &str) -> Result<(Self, Vec<String>), Error> {
         let (gates, unknown) = Self::read(text)?;
-        gates.check()?;
+        if gates.is_enabled(Gate::LeaseCheckpointPersist)
+            && !gates.is_enabled(Gate::LeaseCheckpoint)
+        {
+            return Err(Error::NeedsLeaseCheckpoint);
+        }
         Ok((gates, unknown))
     }
 
@@ -153,14 +157,6 @@ impl FeatureGates {
                 *enabled = on;
             }
         }
-    }
-
-    fn check(&self) -> Result<(), Error> {
-        if self.is_enabled(Gate::LeaseCheckpointPersist) && !self.is_enabled(Gate::LeaseCheckpoint)
-        {
-            return Err(Error::NeedsLeaseCheckpoint);
-        }
-        Ok(())
     }
 
     pub fn is_enabled(&self, gate: Gate) -> bool {

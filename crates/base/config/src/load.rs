@@ -56,7 +56,7 @@ pub fn load(sources: &Sources<'_>) -> Result<Command, Error> {
     match errors.into_iter().next().map_or(read, Err)? {
         Read::Print(text) => Ok(Command::Print(text)),
         Read::Settings(settings, origin) => {
-            check::check(settings, origin, sources.default_host).map(run)
+            Ok(Command::Run(Box::new(check::check(settings, origin, sources.default_host)?)))
         }
     }
 }
@@ -101,10 +101,6 @@ pub(super) fn read(sources: &Sources<'_>, errors: &mut Vec<Error>) -> Result<Rea
     environment::read(&sources.variables, &shadowing, &mut settings, errors);
     errors.extend(safeguards::misspelled_variables(&sources.variables, &settings));
     Ok(Read::Settings(settings, Origin::Flags))
-}
-
-fn run(config: Config) -> Command {
-    Command::Run(Box::new(config))
 }
 
 fn file_path(settings: &Settings, sources: &Sources<'_>) -> Option<PathBuf> {

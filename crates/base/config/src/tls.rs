@@ -9,34 +9,21 @@ use super::security::{Security, UrlKind};
 use super::settings::Settings;
 use super::warnings::Warning;
 
-/// The rules of the protocol are the same for all URLs.
-struct Protocol {
-    version_min: Version,
-    version_max: Option<Version>,
-    cipher_suites: Vec<String>,
-}
-
-impl Protocol {
-    fn read(settings: &mut Settings) -> Result<Self, Error> {
-        let version = |flag| {
-            let text = settings.text(flag);
-            if text.is_empty() { Ok(None) } else { text.parse::<Version>().map(Some) }
-        };
-        let version_min = version("tls-min-version")?.unwrap_or_default();
-        let version_max = version("tls-max-version")?;
-        let cipher_suites = settings.list("cipher-suites");
-        let missing = check_protocol(version_min, version_max, &cipher_suites)?;
-        let missing: Vec<String> = missing.into_iter().map(str::to_owned).collect();
-        if !missing.is_empty() {
-            settings.warnings.push(Warning::SuitesNotOffered(missing));
-        }
-        Ok(Self { version_min, version_max, cipher_suites })
-    }
-}
-
 /// Security of client URLs and of peer URLs.
 pub(super) fn read(settings: &mut Settings) -> Result<(Security, Security), Error> {
-    let protocol = Protocol::read(settings)?;
+    // The rules of the protocol are the same for all URLs.
+    let version = |flag| {
+        let text = settings.text(flag);
+        if text.is_empty() { Ok(None) } else { text.parse::<Version>().map(Some) }
+    };
+    let version_min = version("tls-min-version")?.unwrap_or_default();
+    let version_max = version("tls-max-version")?;
+    let cipher_suites = settings.list("cipher-suites");
+    let missing = check_protocol(version_min, version_max, &cipher_suites)?;
+    let missing: Vec<String> = missing.into_iter().map(str::to_owned).collect();
+    if !missing.is_empty() {
+        settings.warnings.push(Warning::SuitesNotOffered(missing));
+    }
     let path = |flag| settings.text(flag).into();
     let client = Tls {
         cert_file: path("cert-file"),
@@ -48,9 +35,9 @@ pub(super) fn read(settings: &mut Settings) -> Result<(Security, Security), Erro
         crl_file: path("client-crl-file"),
         allowed_cns: settings.list("client-cert-allowed-cn"),
         allowed_hostnames: settings.list("client-cert-allowed-hostname"),
-        version_min: protocol.version_min,
-        version_max: protocol.version_max,
-        cipher_suites: protocol.cipher_suites,
+        version_min,
+        version_max,
+        cipher_suites,
         ..Tls::default()
     };
     let peer = Tls {
