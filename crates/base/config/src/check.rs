@@ -115,7 +115,6 @@ pub(super) fn check(
         advertise_client_urls: urls.advertise_client,
         socket_options: retcd_net::listener::Options {
             reuse_port: settings.bool("socket-reuse-port"),
-            reuse_address: settings.bool("socket-reuse-address"),
         },
         access_log: protection::access_log(&settings)?,
         encryption: protection::encryption(&settings)?,
@@ -592,11 +591,7 @@ fn keepalive(settings: &Settings) -> Keepalive {
     let interval = settings.duration("grpc-keepalive-interval");
     let timeout = settings.duration("grpc-keepalive-timeout");
     let is_on = !interval.is_zero() && !timeout.is_zero();
-    Keepalive {
-        min_time: settings.duration("grpc-keepalive-min-time"),
-        interval: is_on.then_some(interval.max(MIN_PING_INTERVAL)),
-        timeout,
-    }
+    Keepalive { interval: is_on.then_some(interval.max(MIN_PING_INTERVAL)), timeout }
 }
 
 fn self_signed_years(settings: &Settings) -> Result<u32, Error> {

@@ -259,8 +259,6 @@ pub struct DistributedTracing {
 /// HTTP/2 pings on client connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keepalive {
-    /// Clients that ping more often are disconnected.
-    pub min_time: Duration,
     /// How often the server pings; none: never.
     pub interval: Option<Duration>,
     /// How long it waits for the answer.

@@ -40,8 +40,6 @@ const KEEPALIVE_RETRIES: u32 = 9;
 pub struct Options {
     /// Several listeners may share the port (`SO_REUSEPORT`).
     pub reuse_port: bool,
-    /// `SO_REUSEADDR`, which is on anyway; kept because the flag exists.
-    pub reuse_address: bool,
 }
 
 /// Why an address cannot be listened on.
@@ -568,7 +566,7 @@ mod tests {
 
     #[test]
     fn a_port_can_be_shared_when_all_listeners_want_it() {
-        let options = Options { reuse_port: true, ..Options::default() };
+        let options = Options { reuse_port: true };
         let first = bind(&Url::parse("http://127.0.0.1:0").unwrap(), options).unwrap();
         let url = format!("http://127.0.0.1:{}", first.local_addr().unwrap().port());
         bind(&Url::parse(&url).unwrap(), options).unwrap();
