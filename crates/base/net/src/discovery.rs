@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 
 pub use retcd_api::dns::ClientRecord;
 use retcd_api::dns::{NoClients, Resolver, Service, WrongServer, service_label};
+use retcd_api::resolver::current_addresses;
 
 use crate::{Url, UrlList};
 
@@ -82,13 +83,14 @@ async fn peer_records(
 ) -> Result<Vec<PeerRecord>, String> {
     let mut found = Vec::new();
     let mut last_failure = None;
-    let services = services(resolver, service, domain).await?;
+    let name = format!("_{service}._tcp.{domain}");
+    let services = resolver.services(&name).await.map_err(|error| error.to_string())?;
     let is_listed = |url: &Url| {
         services.iter().any(|it| url.host() == Some(&it.host) && url.port() == Some(it.port))
     };
     for Service { host, port, .. } in services.iter().cloned() {
         let url = format!("{scheme}://{host}:{port}");
-        let addresses = match addresses(&host, port).await {
+        let addresses = match current_addresses(&host, port).await {
             Ok(addresses) => addresses,
             Err(error) => {
                 last_failure = Some(error.to_string());
@@ -139,28 +141,15 @@ fn name_members(members: &[PeerRecord], own_name: &str) -> Vec<String> {
     named.collect()
 }
 
-async fn services(
-    resolver: &Resolver,
-    service: &str,
-    domain: &str,
-) -> Result<Vec<Service>, String> {
-    let name = format!("_{service}._tcp.{domain}");
-    resolver.services(&name).await.map_err(|error| error.to_string())
-}
-
 async fn own_addresses(advertised: &UrlList) -> Result<Vec<(SocketAddr, &Url)>, Error> {
     let mut own = Vec::new();
     for url in advertised {
         let (host, port) = (url.host().unwrap_or_default(), url.port().unwrap_or_default());
-        let found = addresses(host, port).await;
+        let found = current_addresses(host, port).await;
         let found = found.map_err(|source| Error::OwnAddress { url: url.to_string(), source })?;
         own.extend(found.into_iter().map(|address| (address, url)));
     }
     Ok(own)
-}
-
-async fn addresses(host: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
-    retcd_api::resolver::current_addresses(host, port).await
 }
 
 #[cfg(test)]

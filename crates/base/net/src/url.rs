@@ -69,7 +69,7 @@ impl Url {
     }
 
     fn check_socket(&self, slashes: bool) -> Result<(), Error> {
-        let path = self.rest();
+        let path = self.address();
         // Without slashes only an absolute path is a path in Go's reading of a URL.
         if path.is_empty() || path == "/" || (!slashes && !path.starts_with('/')) {
             return Err(Error::NoSocketPath(self.text.clone()));
@@ -78,7 +78,7 @@ impl Url {
     }
 
     fn check_host_port(&self, slashes: bool) -> Result<(), Error> {
-        let rest = self.rest();
+        let rest = self.address();
         if rest.contains(['?', '#', '@']) {
             return Err(Error::Extra(self.text.clone()));
         }
@@ -93,10 +93,6 @@ impl Url {
             return Err(Error::Port(self.text.clone()));
         }
         Ok(())
-    }
-
-    fn rest(&self) -> &str {
-        &self.text[self.rest..]
     }
 
     pub fn scheme(&self) -> Scheme {
@@ -119,13 +115,13 @@ impl Url {
     }
 
     fn host_port(&self) -> Option<(&str, &str)> {
-        (!self.scheme().is_unix()).then(|| split_host_port(self.rest())).flatten()
+        (!self.scheme().is_unix()).then(|| split_host_port(self.address())).flatten()
     }
 
     /// The socket path of `unix` and `unixs`. In `unix://localhost:1234` it is the relative path
     /// `localhost:1234`, as in etcd, whose tests use such names.
     pub fn socket_path(&self) -> Option<&Path> {
-        self.scheme().is_unix().then(|| Path::new(self.rest()))
+        self.scheme().is_unix().then(|| Path::new(self.address()))
     }
 
     /// Whether the texts alone allow that `host` is this URL's host. Two names must be equal, or one
@@ -140,7 +136,7 @@ impl Url {
 
     /// `host:port` or the socket path, as written: URLs with the same one lead to the same socket.
     pub fn address(&self) -> &str {
-        self.rest()
+        &self.text[self.rest..]
     }
 
     pub fn as_str(&self) -> &str {
@@ -287,13 +283,7 @@ impl FromStr for UrlList {
 
 impl fmt::Display for UrlList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, url) in self.0.iter().enumerate() {
-            if index > 0 {
-                f.write_str(",")?;
-            }
-            f.write_str(url.as_str())?;
-        }
-        Ok(())
+        f.write_str(&self.to_strings().join(","))
     }
 }
 
