@@ -7,9 +7,7 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
-use tokio_rustls::rustls::{
-    CipherSuite, ProtocolVersion, SupportedCipherSuite, SupportedProtocolVersion,
-};
+use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, SupportedProtocolVersion};
 
 /// Files and rules. An empty path is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,7 +55,7 @@ impl Settings {
             let wanted: Vec<_> = self.cipher_suites.iter().filter_map(|name| suite(name)).collect();
             provider
                 .cipher_suites
-                .retain(|suite| is_of_tls13(suite.suite()) || wanted.contains(&suite.suite()));
+                .retain(|suite| suite.tls13().is_some() || wanted.contains(&suite.suite()));
         }
         Arc::new(provider)
     }
@@ -184,40 +182,17 @@ pub fn check_protocol(
 }
 
 fn suite(name: &str) -> Option<CipherSuite> {
-    use CipherSuite::{
-        TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
-        TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-        TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
-        TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,
-    };
-    Some(match name {
-        "TLS_AES_128_GCM_SHA256" => TLS13_AES_128_GCM_SHA256,
-        "TLS_AES_256_GCM_SHA384" => TLS13_AES_256_GCM_SHA384,
-        "TLS_CHACHA20_POLY1305_SHA256" => TLS13_CHACHA20_POLY1305_SHA256,
-        "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256" => TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
-        "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384" => TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
-        "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256" => TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-        "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384" => TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
-        // The short names are those of older releases.
-        "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305"
-        | "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256" => {
-            TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256
-        }
-        "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305" | "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256" => {
-            TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256
-        }
-        _ => return None,
-    })
-}
-
-fn is_of_tls13(suite: CipherSuite) -> bool {
-    let of_tls13 =
-        |offered: &&SupportedCipherSuite| offered.version().version == ProtocolVersion::TLSv1_3;
-    aws_lc_rs::ALL_CIPHER_SUITES.iter().filter(of_tls13).any(|offered| offered.suite() == suite)
+    // The short names are those of older releases.
+    let is_short = name.starts_with("TLS_ECDHE_") && name.ends_with("_POLY1305");
+    let name = if is_short { format!("{name}_SHA256") } else { name.to_owned() };
+    let mut suites = aws_lc_rs::ALL_CIPHER_SUITES.iter().map(SupportedCipherSuite::suite);
+    suites.find(|suite| suite.as_str().is_some_and(|own| own.replace("TLS13_", "TLS_") == name))
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio_rustls::rustls::ProtocolVersion;
+
     use super::*;
 
     fn names(texts: &[&str]) -> Vec<String> {
@@ -270,6 +245,7 @@ mod tests {
         };
         assert_eq!(offered(Vec::new()).len(), aws_lc_rs::DEFAULT_CIPHER_SUITES.len());
         let one = offered(names(&["TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"]));
+        let is_of_tls13 = |suite: CipherSuite| suite.as_str().unwrap().starts_with("TLS13_");
         assert_eq!(one.iter().filter(|suite| !is_of_tls13(**suite)).count(), 1);
         assert_eq!(one.iter().filter(|suite| is_of_tls13(**suite)).count(), 3);
     }
