@@ -1,16 +1,13 @@
 //! [`BackupSource`]: gives the backup's writer the member's log, database and hash.
 
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
+use futures_util::stream::poll_fn;
 use retcd_backup::writer::{self, Memory, Snapshot};
 use retcd_backup::{Clocks, Error, Manifest, Position, Proof};
 use retcd_config::Config;
-use retcd_peer::{Chunks, chunks};
+use retcd_peer::chunks;
 use retcd_state_machine::backend::Size;
 use retcd_state_machine::state_hash::StateHash;
 use retcd_state_machine::{DurableState, Reader};
@@ -95,7 +92,7 @@ impl writer::Member for BackupSource {
         let Export { state, chunks: mut source, .. } =
             export.map_err(|error| Error::Source(error.message().to_owned()))?;
         // The export pins the database until its receiver is dropped, however slow the upload is.
-        let (sender, chunks) = chunks();
+        let (sender, mut chunks) = chunks();
         self.background.spawn(async move {
             let forward = async {
                 while let Some(chunk) = source.next().await? {
@@ -116,7 +113,8 @@ impl writer::Member for BackupSource {
         let DurableState { index, term, .. } = state;
         // Read after the export, so it is an upper bound for the exported state.
         let revision = self.reader.revision();
-        Ok(Snapshot { index, term, revision, file: Box::pin(File(chunks)) })
+        let file = poll_fn(move |context| chunks.poll_next(context).map(Result::transpose));
+        Ok(Snapshot { index, term, revision, file: Box::pin(file) })
     }
 
     fn clocks(&self) -> Clocks {
@@ -187,15 +185,5 @@ impl writer::Member for BackupSource {
             publish_backup_copy(&node, &reader, &config, is_mounted).await;
         }));
         let _ = publish.await;
-    }
-}
-
-struct File(Chunks);
-
-impl Stream for File {
-    type Item = io::Result<Bytes>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next(context).map(Result::transpose)
     }
 }

@@ -26,27 +26,20 @@ use super::watch::Subscription;
 use crate::calls::metering::{Throttle, admit_read};
 use crate::calls::{Answer, HeaderKind, StreamAccess, decode, guard};
 
+/// Enters the queue and waits until no older key is left. A candidate that was queued already, with
+/// the same lease, keeps its place, with the new value.
 pub(super) async fn campaign(
     services: &Services,
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    let request = decode(message)?;
-    win(services, metadata, request).await.map_err(without_code)
-}
-
-/// Enters the queue and waits until no older key is left. A candidate that was queued already, with the same lease,
-/// keeps its place, with the new value.
-async fn win(
-    services: &Services,
-    metadata: &Metadata,
-    request: CampaignRequest,
-) -> Result<Answer, RpcError> {
-    let lease = lease_or_new(services, metadata, request.lease).await?;
-    let held = lock_queue::acquire(services, metadata, &request.name, lease, request.value).await?;
+    let request: CampaignRequest = decode(message)?;
+    let lease = lease_or_new(services, metadata, request.lease).await.map_err(without_code)?;
+    let held = lock_queue::acquire(services, metadata, &request.name, lease, request.value).await;
     // etcd reports success to a candidate whose key was deleted; it does not lead, and its next proclamation would fail
     // with this error.
-    let Held { key, create_revision, .. } = held.ok_or(RpcError::ElectionNotLeader)?;
+    let Held { key, create_revision, .. } =
+        held.and_then(|held| held.ok_or(RpcError::ElectionNotLeader)).map_err(without_code)?;
     let leader = LeaderKey { name: request.name, key, rev: create_revision, lease };
     let response = CampaignResponse { header: None, leader: Some(leader) };
     // As in etcd, the revision at which the candidate began to wait.

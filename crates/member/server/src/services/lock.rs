@@ -14,24 +14,17 @@ use super::{Services, kv};
 use crate::calls::{Answer, HeaderKind, decode};
 use crate::node::Request;
 
+/// Acquires the lock. Returns at once if the caller's lease holds it already.
 pub(super) async fn lock(
     services: &Services,
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    let request = decode(message)?;
-    acquire(services, metadata, request).await.map_err(without_code)
-}
-
-/// Acquires the lock. Returns at once if the caller's lease holds it already.
-async fn acquire(
-    services: &Services,
-    metadata: &Metadata,
-    request: LockRequest,
-) -> Result<Answer, RpcError> {
-    let lease = lease_or_new(services, metadata, request.lease).await?;
-    let held = lock_queue::acquire(services, metadata, &request.name, lease, Bytes::new()).await?;
-    let Held { key, revision, .. } = held.ok_or(RpcError::SessionExpired)?;
+    let request: LockRequest = decode(message)?;
+    let lease = lease_or_new(services, metadata, request.lease).await.map_err(without_code)?;
+    let held = lock_queue::acquire(services, metadata, &request.name, lease, Bytes::new()).await;
+    let Held { key, revision, .. } =
+        held.and_then(|held| held.ok_or(RpcError::SessionExpired)).map_err(without_code)?;
     let response = LockResponse { header: None, key };
     Ok(Answer::message(HeaderKind::Full { revision }, &response))
 }
