@@ -19,7 +19,7 @@ use retcd_startup::announced_urls::DEFAULT_PEER_URL;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 
-use crate::node::{LocalMember, Membership, Node, Proposer, Reads};
+use crate::node::Node;
 
 /// The pause doubles after each round.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -45,7 +45,7 @@ pub(crate) async fn run(node: &Node, reader: &Reader) {
         let mut changes = Vec::new();
         for member in reader.members() {
             let Some(earlier) = pending.get_mut(&member.id) else { continue };
-            let list = fetch_list(&node.local, &node.membership, &member).await;
+            let list = fetch_list(node, &member).await;
             if strays.contains(&member.id) {
                 // A host that answers as this member is left to the operator.
                 let removal = change(ConfChangeType::ConfChangeRemoveNode, member.id, Vec::new());
@@ -74,12 +74,9 @@ pub(crate) async fn run(node: &Node, reader: &Reader) {
 }
 
 /// Fetches a member's member list, which must contain that member.
-async fn fetch_list(
-    local: &LocalMember,
-    membership: &Membership,
-    member: &Member,
-) -> Option<Vec<Member>> {
-    let list = membership.client_of(member).ask(local.peer_timeout(), Client::members).await;
+async fn fetch_list(node: &Node, member: &Member) -> Option<Vec<Member>> {
+    let list =
+        node.membership.client_of(member).ask(node.local.peer_timeout(), Client::members).await;
     Some(list.ok()?.members).filter(|list| list.iter().any(|listed| listed.id == member.id))
 }
 
@@ -103,12 +100,7 @@ fn missing_changes(own: &[Member], other: &[Member]) -> Vec<ConfChange> {
 
 /// Gives the only member the peer URLs of `--initial-advertise-peer-urls`, if it has the default URL or starts for the first time.
 /// No other host could join it otherwise.
-pub(super) async fn adopt_advertised_urls(
-    proposer: &Proposer,
-    reads: &Reads,
-    reader: &Reader,
-    config: &Config,
-) {
+pub(super) async fn adopt_advertised_urls(node: &Node, reader: &Reader, config: &Config) {
     let mut peer_urls = config.initial_advertise_peer_urls.to_strings();
     peer_urls.sort();
     let [own] = &reader.members()[..] else { return };
@@ -117,15 +109,13 @@ pub(super) async fn adopt_advertised_urls(
         return;
     }
     // The log may still have a membership change that is not applied.
-    if reads.read_barrier().await.is_err() || reader.members() != [own.clone()] {
+    if node.reads.read_barrier().await.is_err() || reader.members() != [own.clone()] {
         return;
     }
     let (from, to) = (own.peer_urls.join(","), peer_urls.join(","));
     let context = Member { id: own.id, peer_urls, ..Member::default() }.to_json();
-    match proposer
-        .propose_change(change(ConfChangeType::ConfChangeUpdateNode, own.id, context))
-        .await
-    {
+    let update = change(ConfChangeType::ConfChangeUpdateNode, own.id, context);
+    match node.proposer.propose_change(update).await {
         Ok(_) => tracing::info!(from, to, "the only member has taken the advertised peer URLs"),
         Err(error) => {
             tracing::warn!(%error, from, to, "could not update the peer URLs; use `etcdctl member update`");

@@ -16,7 +16,7 @@ use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::versions::{held_version, set_own_version};
-use crate::node::{Extended, LocalMember, Node, Proposer, Reads, Request, Status};
+use crate::node::{Extended, LocalMember, Node, Request, Status};
 
 /// Both intervals poll only local state, so they can be short.
 const LEADER_POLL: Duration = Duration::from_millis(1);
@@ -37,17 +37,11 @@ pub(crate) async fn publish(node: &Node, reader: &Reader, config: &Config) {
     while reader.member(node.local.member_id()).is_none() {
         tokio::time::sleep(MEMBER_POLL).await;
     }
-    super::list_repair::adopt_advertised_urls(&node.proposer, &node.reads, reader, config).await;
+    super::list_repair::adopt_advertised_urls(node, reader, config).await;
     let membershippb::Attributes { name, client_urls } = own_attributes(&node.local, config);
     let attributes = format!("{{Name:{name} ClientURLs:[{}]}}", client_urls.join(" "));
-    propose_attributes(
-        node,
-        reader,
-        config,
-        &levels_to_publish(&node.local, &node.reads, reader, config).await,
-        None,
-    )
-    .await;
+    let levels = levels_to_publish(node, reader, config).await;
+    propose_attributes(node, reader, config, &levels, None).await;
     tracing::info!(
         local_member_id = %format!("{:x}", node.local.member_id()),
         local_member_attributes = attributes,
@@ -106,31 +100,20 @@ pub(crate) async fn publish_backup_copy(
     config: &Config,
     is_mounted: bool,
 ) {
-    propose_attributes(
-        node,
-        reader,
-        config,
-        &levels_to_publish(&node.local, &node.reads, reader, config).await,
-        Some(is_mounted),
-    )
-    .await;
+    let levels = levels_to_publish(node, reader, config).await;
+    propose_attributes(node, reader, config, &levels, Some(is_mounted)).await;
 }
 
 /// The feature levels to publish. Never empty, since the member's attributes are published with each level.
-async fn levels_to_publish(
-    local: &LocalMember,
-    reads: &Reads,
-    reader: &Reader,
-    config: &Config,
-) -> Vec<u32> {
+async fn levels_to_publish(node: &Node, reader: &Reader, config: &Config) -> Vec<u32> {
     // The level to hold must not come from a stale state.
     while config.holds_cluster_version
-        && !matches!(reads.read_barrier().await, Ok(()) | Err(RpcError::Stopped))
+        && !matches!(node.reads.read_barrier().await, Ok(()) | Err(RpcError::Stopped))
     {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     let level = own_level(reader, config);
-    let missing = reader.missing_rules_levels(local.member_id(), level);
+    let missing = reader.missing_rules_levels(node.local.member_id(), level);
     if missing.is_empty() { vec![level] } else { missing }
 }
 
@@ -160,7 +143,7 @@ async fn propose_attributes(
     rules_levels: &[u32],
     mounted_backup: Option<bool>,
 ) {
-    let Node { local, status, proposer, .. } = node;
+    let local = &node.local;
     let backup = config.backup.as_ref().map(|backup| membershippb::BackupPlace {
         location: backup.location.clone(),
         is_encrypted: backup.key_file.is_some(),
@@ -177,19 +160,14 @@ async fn propose_attributes(
         };
         let mut message = publish.encode_to_vec();
         reader.history_record().declare(config.learners_max(), &mut message);
-        propose_until_done(status, proposer, Request::ClusterMemberAttrSet, &message).await;
+        propose_until_done(node, Request::ClusterMemberAttrSet, &message).await;
     }
 }
 
-async fn propose_until_done(
-    status: &Status,
-    proposer: &Proposer,
-    request: Request,
-    message: &[u8],
-) {
+async fn propose_until_done(node: &Node, request: Request, message: &[u8]) {
     loop {
-        let installed = status.database_installed();
-        let outcome = match proposer.propose(request, &Extended(message), None) {
+        let installed = node.status.database_installed();
+        let outcome = match node.proposer.propose(request, &Extended(message), None) {
             Ok(pending) => tokio::select! {
                 outcome = pending => outcome.map(drop),
                 // If the installed database already contains the request, no answer will come.

@@ -15,7 +15,7 @@ use retcd_peer::client::Client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 
-use crate::node::{LocalMember, Membership, Node, Proposer, Request};
+use crate::node::{LocalMember, Node, Proposer, Request};
 
 /// Pause between two rounds in which the leader requests the versions. A round waits for its responses.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -61,7 +61,9 @@ pub(crate) async fn monitor(node: &Node, reader: &Reader, config: &Config) {
         if is_held && node.reads.read_barrier().await.is_err() {
             continue;
         }
-        let lowest = lowest_version(&node.local, &node.membership, &reader.members()).await;
+        // The lowest release among the members. `None` if any member does not answer.
+        let releases = versions(node, &reader.members()).await;
+        let lowest = releases.into_iter().map(|(_, version)| version).min().flatten();
         let held = held_version(reader).filter(|_| is_held);
         let lowest = lowest.min(held.or(lowest));
         let present = reader.cluster_version().as_deref().and_then(Minor::parse);
@@ -83,7 +85,7 @@ pub(crate) async fn monitor_downgrade(node: &Node, reader: &Reader, config: &Con
         let downgrade = reader.downgrade();
         let target = Minor::parse(&downgrade.target_version).filter(|_| downgrade.is_enabled);
         let (Some(target), Some(term)) = (target, node.status.leading_term()) else { continue };
-        let versions = versions(&node.local, &node.membership, &reader.members()).await;
+        let versions = versions(node, &reader.members()).await;
         if has_finished(target, &versions) {
             let cluster_version = downgrade.target_version;
             tracing::info!(cluster_version, "the cluster has been downgraded");
@@ -153,22 +155,9 @@ async fn set_version(proposer: &Proposer, version: Minor) {
     }
 }
 
-/// The lowest release among `members`. `None` if any member does not answer.
-async fn lowest_version(
-    local: &LocalMember,
-    membership: &Membership,
-    members: &[Member],
-) -> Option<Minor> {
-    let versions = versions(local, membership, members).await;
-    versions.into_iter().map(|(_, version)| version).min().flatten()
-}
-
 /// The release of each member, this one first; `None` if it does not answer.
-async fn versions(
-    local: &LocalMember,
-    membership: &Membership,
-    members: &[Member],
-) -> Vec<(u64, Option<Minor>)> {
+async fn versions(node: &Node, members: &[Member]) -> Vec<(u64, Option<Minor>)> {
+    let Node { local, membership, .. } = node;
     let mut requests = tokio::task::JoinSet::new();
     for member in members.iter().filter(|member| member.id != local.member_id()) {
         let (id, other, limit) = (member.id, membership.client_of(member), local.peer_timeout());

@@ -29,7 +29,7 @@ use super::hashes::Skipped;
 use super::identities::{describe, is_tls};
 use super::request_timeout;
 use super::watch::{VoterWatch, digest};
-use crate::node::{LocalMember, Reads};
+use crate::node::Node;
 
 /// A pause ends after this many new revisions, which etcd reads in about a millisecond.
 const PAUSE_REVISIONS: i64 = 500;
@@ -154,12 +154,7 @@ impl Events {
     }
 
     /// Compares the revisions since the last call. After a mismatch or a gap, a new watch is needed.
-    pub(super) async fn compare(
-        &mut self,
-        local: &LocalMember,
-        reads: &Reads,
-        reader: &Reader,
-    ) -> Outcome {
+    pub(super) async fn compare(&mut self, node: &Node, reader: &Reader) -> Outcome {
         if self.watch.digests.is_closed() {
             return Outcome::Gap;
         }
@@ -181,13 +176,13 @@ impl Events {
         // Also without new revisions, since a long hash may follow.
         self.watch.resume();
         if reader.revision() < revision
-            && let Err(error) = reads.read_barrier().await
+            && let Err(error) = node.reads.read_barrier().await
         {
             return Outcome::Postponed(Skipped::Lagging(error).to_string());
         }
         let (first, last) = (self.next, revision.min(reader.revision()));
 
-        let (deadline, mut digests) = (Instant::now() + request_timeout(local), Vec::new());
+        let (deadline, mut digests) = (Instant::now() + request_timeout(&node.local), Vec::new());
         for _ in first..=last {
             let Ok(Some(digest)) = timeout_at(deadline, self.watch.digests.recv()).await else {
                 return Outcome::Gap;

@@ -131,7 +131,7 @@ impl VoterCheck {
 
     async fn compare_events(&mut self, voter: u64) {
         let Some(events) = &mut self.events else { return };
-        match events.compare(&self.node.local, &self.node.reads, &self.reader).await {
+        match events.compare(&self.node, &self.reader).await {
             // Equal events say nothing about the earlier revisions that wait for a hash.
             Outcome::Match(_) if self.reason != Reason::Routine => {}
             Outcome::Match(revisions) => self.shadow.note_match(voter, revisions),
