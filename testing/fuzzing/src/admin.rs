@@ -3,8 +3,9 @@
 use std::sync::{Arc, LazyLock};
 
 use http::Request;
+use retcd_api::etcdserverpb::AlarmType;
 use retcd_config::{DistributedTracing, FeatureGates};
-use retcd_ports::admin::{self, Alarm, HealthSource, RaftVars};
+use retcd_ports::admin::{self, HealthSource, RaftVars};
 use retcd_ports::listeners::Scope;
 use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::traces::Tracer;
@@ -31,7 +32,7 @@ impl HealthSource for Healthy {
         true
     }
 
-    fn alarms(&self) -> Vec<Alarm> {
+    fn alarms(&self) -> Vec<AlarmType> {
         Vec::new()
     }
 

@@ -10,12 +10,13 @@ use http::{HeaderMap, Request, Response};
 use parking_lot::Mutex;
 use prost::Message as _;
 use retcd_api::error::RpcError;
+use retcd_api::etcdserverpb::AlarmType;
 use retcd_api::{ETCD_VERSION, etcdserverpb as pb};
 use retcd_config::Config;
 use retcd_gateway::Answers;
 use retcd_http_server::grpc::{Body, Metadata};
 use retcd_http_server::memory_budget::MemoryBudget;
-use retcd_ports::admin::{self, Alarm, HealthSource, RaftVars, access};
+use retcd_ports::admin::{self, HealthSource, RaftVars, access};
 use retcd_ports::calls::{Call, Requests};
 use retcd_ports::client_port::{Backend, Client, Connections, Settings, UpgradeSlot};
 use retcd_ports::connection_limit::ConnectionLimit;
@@ -213,7 +214,7 @@ impl HealthSource for WaitingHost {
         false
     }
 
-    fn alarms(&self) -> Vec<Alarm> {
+    fn alarms(&self) -> Vec<AlarmType> {
         Vec::new()
     }
 

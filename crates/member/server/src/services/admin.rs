@@ -1,10 +1,10 @@
 //! The data of the admin endpoints: health checks, Raft's state, and the gauges that are set at a scrape.
 
 use bytes::Bytes;
-use retcd_api::etcdserverpb::{AlarmType, RangeRequest};
+use retcd_api::etcdserverpb::{AlarmMember, AlarmType, RangeRequest};
 use retcd_audit_log::AccessLog;
 use retcd_http_server::memory_budget::Use;
-use retcd_ports::admin::{Alarm, HealthSource, RaftVars};
+use retcd_ports::admin::{HealthSource, RaftVars};
 use retcd_replica::redundancy::Redundancy;
 use retcd_telemetry::metrics::{Metrics, Sources};
 
@@ -17,14 +17,8 @@ impl HealthSource for Services {
         self.node.status.serving_leader().is_some()
     }
 
-    fn alarms(&self) -> Vec<Alarm> {
-        let alarms = self.reader.alarms();
-        let kind = |alarm: &retcd_api::etcdserverpb::AlarmMember| match alarm.alarm() {
-            AlarmType::Nospace => Alarm::NoSpace,
-            AlarmType::Corrupt => Alarm::Corrupt,
-            AlarmType::None => Alarm::Unknown,
-        };
-        alarms.iter().map(kind).collect()
+    fn alarms(&self) -> Vec<AlarmType> {
+        self.reader.alarms().iter().map(AlarmMember::alarm).collect()
     }
 
     fn is_learner(&self) -> bool {

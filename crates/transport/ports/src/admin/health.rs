@@ -2,36 +2,19 @@
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
+use retcd_api::etcdserverpb::AlarmType;
 use retcd_http_server::http_response::{TEXT, error, forbid_sniffing, respond};
 use retcd_telemetry::metrics::Metrics;
 
 use super::debug::RaftVars;
 use super::query::Query;
 
-/// An alarm, as `/health` names it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Alarm {
-    NoSpace,
-    Corrupt,
-    Unknown,
-}
-
-impl Alarm {
-    fn name(self) -> &'static str {
-        match self {
-            Self::NoSpace => "NOSPACE",
-            Self::Corrupt => "CORRUPT",
-            Self::Unknown => "UNKNOWN",
-        }
-    }
-}
-
 /// What the admin endpoints read from the member.
 pub trait HealthSource {
     fn has_leader(&self) -> bool;
 
     /// The active alarms of all members.
-    fn alarms(&self) -> Vec<Alarm>;
+    fn alarms(&self) -> Vec<AlarmType>;
 
     fn is_learner(&self) -> bool;
 
@@ -78,9 +61,12 @@ pub fn report(reason: Option<String>, metrics: &Metrics) -> Response<Bytes> {
 }
 
 async fn unhealthy_reason(query: &Query<'_>, source: &impl HealthSource) -> Option<String> {
-    let is_excluded = |alarm: &Alarm| query.values("exclude").any(|name| name == alarm.name());
-    if let Some(alarm) = source.alarms().into_iter().find(|alarm| !is_excluded(alarm)) {
-        return Some(format!("ALARM {}", alarm.name()));
+    let mut alarms = source.alarms().into_iter().map(|alarm| match alarm {
+        AlarmType::None => "UNKNOWN",
+        AlarmType::Nospace | AlarmType::Corrupt => alarm.as_str_name(),
+    });
+    if let Some(alarm) = alarms.find(|alarm| query.values("exclude").all(|name| name != *alarm)) {
+        return Some(format!("ALARM {alarm}"));
     }
     let serializable = query.values("serializable").next().as_deref() == Some("true");
     if !serializable && !source.has_leader() {
@@ -142,7 +128,7 @@ impl Check {
 
     async fn run(self, source: &impl HealthSource) -> Result<(), String> {
         match self {
-            Self::DataCorruption if source.alarms().contains(&Alarm::Corrupt) => {
+            Self::DataCorruption if source.alarms().contains(&AlarmType::Corrupt) => {
                 Err("alarm activated: CORRUPT".to_owned())
             }
             Self::NonLearner if source.is_learner() => Err("not supported for learner".to_owned()),

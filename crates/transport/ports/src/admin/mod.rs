@@ -20,7 +20,7 @@ use http::{Method, Request, Response, StatusCode};
 
 pub use self::debug::RaftVars;
 use self::gzip::{accepts_gzip, gzip};
-pub use self::health::{Alarm, HealthSource, report};
+pub use self::health::{HealthSource, report};
 use retcd_http_server::http_response::{Version, method_not_allowed, not_found, respond};
 use retcd_routes::AdminRoute;
 use retcd_telemetry::metrics::Metrics;
@@ -101,12 +101,14 @@ mod tests {
     use retcd_config::FeatureGates;
     use retcd_telemetry::metrics::Sources;
 
+    use retcd_api::etcdserverpb::AlarmType;
+
     use super::*;
 
     #[expect(clippy::struct_excessive_bools, reason = "each one is the result of one method")]
     struct Member {
         has_leader: bool,
-        alarms: Vec<Alarm>,
+        alarms: Vec<AlarmType>,
         is_learner: bool,
         serializable_read: Result<(), String>,
         linearizable_read: Result<(), String>,
@@ -141,7 +143,7 @@ mod tests {
             self.has_leader
         }
 
-        fn alarms(&self) -> Vec<Alarm> {
+        fn alarms(&self) -> Vec<AlarmType> {
             self.alarms.clone()
         }
 
@@ -239,7 +241,7 @@ mod tests {
         member.has_leader = false;
         assert_eq!(get("/health", &member), unhealthy("RAFT NO LEADER"));
         assert_eq!(get("/health?serializable=true", &member), healthy);
-        member.alarms = vec![Alarm::NoSpace, Alarm::Corrupt];
+        member.alarms = vec![AlarmType::Nospace, AlarmType::Corrupt];
         assert_eq!(get("/health?serializable=true", &member), unhealthy("ALARM NOSPACE"));
         assert_eq!(
             get("/health?serializable=true&exclude=NOSPACE", &member),
@@ -275,9 +277,9 @@ mod tests {
 
     #[test]
     fn readyz_runs_four_checks() {
-        let mut member = Member { alarms: vec![Alarm::NoSpace], ..Member::default() };
+        let mut member = Member { alarms: vec![AlarmType::Nospace], ..Member::default() };
         assert_eq!(get("/readyz", &member), (200, "ok\n".to_owned()));
-        member.alarms.push(Alarm::Corrupt);
+        member.alarms.push(AlarmType::Corrupt);
         member.is_learner = true;
         member.linearizable_read = Err("etcdserver: no leader".to_owned());
         assert_eq!(
