@@ -123,8 +123,7 @@ pub(super) fn check(
         holds_cluster_version: settings.bool("hold-cluster-version"),
         is_arbiter: settings.bool("arbiter"),
         arbiter_log_bytes: arbiter_log_bytes(&settings)?,
-        leader_priority: u32::try_from(settings.uint("leader-priority"))
-            .map_err(|_| Error::TooLarge("leader-priority"))?,
+        leader_priority: size(&settings, "leader-priority")?,
         initial_cluster,
         initial_cluster_token,
         is_new_cluster: settings.text("initial-cluster-state") == "new",
@@ -161,7 +160,7 @@ pub(super) fn check(
         compaction_sleep_interval: settings.duration("compaction-sleep-interval"),
         max_txn_ops: size(&settings, "max-txn-ops")?,
         max_request_bytes,
-        max_concurrent_streams: max_concurrent_streams(&settings)?,
+        max_concurrent_streams: size(&settings, "max-concurrent-streams")?,
         keepalive: keepalive(&settings),
         watch_progress_notify_interval: settings
             .duration("watch-progress-notify-interval")
@@ -539,16 +538,12 @@ fn distributed_tracing(settings: &Settings) -> Result<Option<DistributedTracing>
 }
 
 fn quota(settings: &mut Settings) -> Option<u64> {
-    match u64::try_from(settings.int("quota-backend-bytes")) {
-        Err(_) => None,
-        Ok(bytes) => {
-            if bytes > SUGGESTED_QUOTA_BYTES {
-                let suggested = SUGGESTED_QUOTA_BYTES;
-                settings.warnings.push(Warning::LargeQuota { bytes, suggested });
-            }
-            Some(bytes)
-        }
+    let bytes = u64::try_from(settings.int("quota-backend-bytes")).ok()?;
+    if bytes > SUGGESTED_QUOTA_BYTES {
+        let suggested = SUGGESTED_QUOTA_BYTES;
+        settings.warnings.push(Warning::LargeQuota { bytes, suggested });
     }
+    Some(bytes)
 }
 
 fn arbiter_log_bytes(settings: &Settings) -> Result<u64, Error> {
@@ -579,11 +574,6 @@ fn optional_path(settings: &Settings, flag: &'static str) -> Option<PathBuf> {
 fn auth_token_ttl(settings: &Settings) -> Duration {
     let longest = MAX_YEARS * 365 * 24 * 60 * 60;
     Duration::from_secs(settings.uint("auth-token-ttl").min(longest))
-}
-
-fn max_concurrent_streams(settings: &Settings) -> Result<u32, Error> {
-    u32::try_from(settings.uint("max-concurrent-streams"))
-        .map_err(|_| Error::TooLarge("max-concurrent-streams"))
 }
 
 /// Zero for one of both turns pings off, as in etcd.
@@ -640,8 +630,8 @@ fn not_negative(settings: &Settings, flag: &'static str) -> Result<u64, Error> {
     u64::try_from(settings.int(flag)).map_err(|_| Error::Negative(flag))
 }
 
-fn size(settings: &Settings, flag: &'static str) -> Result<usize, Error> {
-    usize::try_from(settings.uint(flag)).map_err(|_| Error::TooLarge(flag))
+fn size<T: TryFrom<u64>>(settings: &Settings, flag: &'static str) -> Result<T, Error> {
+    T::try_from(settings.uint(flag)).map_err(|_| Error::TooLarge(flag))
 }
 
 fn unless_zero(duration: Duration) -> Option<Duration> {
