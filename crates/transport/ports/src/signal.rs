@@ -49,17 +49,15 @@ pub fn notify_supervisor() {
 
 fn try_notify() -> io::Result<()> {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
-    let sent = std::os::unix::net::UnixDatagram::unbound().and_then(|socket| {
-        let path = path.to_string_lossy();
-        #[cfg(target_os = "linux")]
-        if let Some(name) = path.strip_prefix('@') {
-            use std::os::linux::net::SocketAddrExt;
-            let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
-            return socket.send_to_addr(b"READY=1", &address);
-        }
-        socket.send_to(b"READY=1", path.as_ref())
-    });
-    sent.map(drop)
+    let socket = std::os::unix::net::UnixDatagram::unbound()?;
+    let path = path.to_string_lossy();
+    #[cfg(target_os = "linux")]
+    if let Some(name) = path.strip_prefix('@') {
+        use std::os::linux::net::SocketAddrExt;
+        let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
+        return socket.send_to_addr(b"READY=1", &address).map(drop);
+    }
+    socket.send_to(b"READY=1", path.as_ref()).map(drop)
 }
 
 #[cfg(test)]
