@@ -6,8 +6,7 @@ use retcd_client::{Client, Error};
 use super::text;
 use crate::print::{Done, Reply};
 use crate::session::Session;
-use retcd_command_line::Failure;
-use retcd_command_line::Invocation;
+use retcd_command_line::{Failure, Invocation};
 
 /// Makes a change and prints `sentence`.
 pub(super) fn change(

@@ -12,8 +12,7 @@ use retcd_client::{Client, Error};
 use super::access::no_arguments;
 use crate::print::{Reply, write_out};
 use crate::session::Session;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Invocation};
+use retcd_command_line::{Action, Command, Failure, Invocation};
 
 const ROOT: &str = "root";
 

@@ -10,8 +10,7 @@ use retcd_client::{Client, Error, prefix_range};
 use crate::failure;
 use crate::print::write_out;
 use crate::session::Session;
-use retcd_command_line::{Action, Command, Flag, Flags};
-use retcd_command_line::{Exit, Failure};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Flags};
 use retcd_go_format::quote::quote;
 
 pub(super) const COMMAND: Command = Command {

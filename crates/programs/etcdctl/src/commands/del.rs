@@ -8,8 +8,7 @@ use retcd_client::{from_key_range, prefix_range};
 use super::{either_prefix_or_from_key, range_end_is_implied};
 use crate::print::Reply;
 use crate::session::Session;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Flag, Flags, Invocation};
+use retcd_command_line::{Action, Command, Failure, Flag, Flags, Invocation};
 use retcd_go_format::quote::quote;
 
 pub(super) const COMMAND: Command = Command {

@@ -5,8 +5,7 @@ use retcd_api::etcdserverpb::downgrade_request::DowngradeAction;
 use super::text;
 use crate::print::Reply;
 use crate::session::Session;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Invocation};
+use retcd_command_line::{Action, Command, Failure, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "<TARGET_VERSION>",

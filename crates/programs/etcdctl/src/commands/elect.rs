@@ -10,8 +10,7 @@ use crate::interrupts::Interrupts;
 use crate::lease_session::{self, read_key, revision};
 use crate::print::{Printer, Reply};
 use crate::session::Session;
-use retcd_command_line::{Action, Command, Flag, Invocation};
-use retcd_command_line::{Exit, Failure};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation};
 
 /// Seconds after which the leadership of a process that died ends.
 const TTL: i64 = 60;

@@ -7,8 +7,7 @@ use super::lease_id;
 use crate::failure;
 use crate::print::{Format, Reply, WithKeys, write_out};
 use crate::session::Session;
-use retcd_command_line::{Action, Command, Flag, Invocation};
-use retcd_command_line::{Exit, Failure};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation};
 use retcd_go_format::number::parse_int;
 
 pub(super) const COMMAND: Command = Command {

@@ -23,8 +23,7 @@ use crate::lease_session::{self, read_key, revision};
 use crate::session::Session;
 use crate::{job, supervisor};
 use retcd_command_line::termination::{self, Signal};
-use retcd_command_line::{Action, Command, Flag, Invocation};
-use retcd_command_line::{Exit, Failure};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation};
 use retcd_go_format::quote::quote;
 
 pub(super) const COMMAND: Command = Command {

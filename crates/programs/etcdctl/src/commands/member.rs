@@ -16,8 +16,7 @@ use super::{is_serializable, member_id, text};
 use crate::failure;
 use crate::print::{Format, Kinds, MemberChange, Reply, write_out};
 use crate::session::Session;
-use retcd_command_line::{Action, Command, Flag, Invocation};
-use retcd_command_line::{Exit, Failure};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",

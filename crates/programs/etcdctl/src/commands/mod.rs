@@ -44,8 +44,7 @@ pub(crate) mod watch;
 use crate::failure;
 use crate::session::{GLOBAL_FLAGS, Session};
 use retcd_client::Error;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, EXTRA, Flag};
+use retcd_command_line::{Action, Command, EXTRA, Failure, Flag};
 use retcd_go_format::number::{parse_int, parse_uint};
 
 /// The order in which the program lists its commands.

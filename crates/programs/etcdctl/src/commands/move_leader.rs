@@ -3,8 +3,7 @@
 use super::member_id;
 use crate::print::{Done, Reply};
 use crate::session::Session;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Invocation};
+use retcd_command_line::{Action, Command, Failure, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "<transferee-member-id>",

@@ -2,8 +2,7 @@
 
 use crate::print::write_out;
 use crate::session::GLOBAL_FLAGS;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Invocation, flag_usages};
+use retcd_command_line::{Action, Command, Failure, Invocation, flag_usages};
 
 pub(super) const COMMAND: Command = Command {
     short: "Shows the global flags",

@@ -13,8 +13,7 @@ use super::access::{change, no_arguments, only_name};
 use super::text;
 use crate::print::{Reply, range};
 use crate::session::Session;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Flag, Flags, Invocation};
+use retcd_command_line::{Action, Command, Failure, Flag, Flags, Invocation};
 
 /// The range end that means no end, and the smallest key.
 const ZERO: &[u8] = b"\0";

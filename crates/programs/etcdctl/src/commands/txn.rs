@@ -23,8 +23,7 @@ use crate::failure;
 use crate::input::Lines;
 use crate::print::{Reply, write_out};
 use crate::session::Session;
-use retcd_command_line::{Action, Command, Flag, Invocation, parse};
-use retcd_command_line::{Exit, Failure};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation, parse};
 use retcd_go_format::number::parse_int;
 use retcd_go_format::quote::{quote, unquote_prefix};
 

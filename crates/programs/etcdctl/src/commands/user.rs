@@ -14,8 +14,7 @@ use crate::failure;
 use crate::password;
 use crate::print::{Done, Reply, write_out};
 use crate::session::Session;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Exit, Flag, Flags, Invocation};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Flags, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",

@@ -3,8 +3,7 @@
 use retcd_api::tool_versions;
 
 use crate::print::write_out;
-use retcd_command_line::Failure;
-use retcd_command_line::{Action, Command, Invocation};
+use retcd_command_line::{Action, Command, Failure, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     short: "Prints the version of etcdctl",

@@ -11,8 +11,7 @@ use crate::interrupts::Interrupts;
 use crate::print::write_out;
 use crate::session::Session;
 use retcd_command_line::progress::{Progress, Unit};
-use retcd_command_line::{Action, Command, Flag, Invocation};
-use retcd_command_line::{Exit, Failure};
+use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "[options]",
