@@ -151,11 +151,8 @@ impl RotatedFile {
     pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
         let file = open_to_append(path)?;
         let bytes = file.metadata()?.len();
-        let cleaner = if rotation.needs_cleaner() {
-            Some(Cleaner::start(path.to_owned(), rotation.clone())?)
-        } else {
-            None
-        };
+        let start = || Cleaner::start(path.to_owned(), rotation.clone());
+        let cleaner = rotation.needs_cleaner().then(start).transpose()?;
         Ok(Self { path: path.to_owned(), rotation, file, bytes, cleaner })
     }
 

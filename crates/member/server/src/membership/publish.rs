@@ -11,11 +11,12 @@ use retcd_api::error::RpcError;
 use retcd_api::membershippb;
 use retcd_config::{Config, logging};
 use retcd_health::shadow_name;
+use retcd_peer::Minor;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
-use super::versions::{held_version, set_own_version};
+use super::versions::{held_version, set_version};
 use crate::node::{Extended, LocalMember, Node, Request, Status};
 
 /// Both intervals poll only local state, so they can be short.
@@ -64,7 +65,7 @@ pub(crate) async fn publish(node: &Node, reader: &Reader, config: &Config) {
         );
     }
     if node.status.is_sole_voter() && reader.cluster_version().is_none() {
-        set_own_version(&node.proposer).await;
+        set_version(&node.proposer, Minor::own()).await;
     }
 }
 

@@ -139,12 +139,7 @@ fn decide(present: Option<Minor>, lowest: Option<Minor>, target: Option<Minor>) 
     }
 }
 
-/// Proposes this member's release as the cluster version. For a sole voter.
-pub(super) async fn set_own_version(proposer: &Proposer) {
-    set_version(proposer, Minor::own()).await;
-}
-
-async fn set_version(proposer: &Proposer, version: Minor) {
+pub(super) async fn set_version(proposer: &Proposer, version: Minor) {
     let request = membershippb::ClusterVersionSetRequest { ver: version.text() };
     let outcome = match proposer.propose(Request::ClusterVersionSet, &request, None) {
         Ok(pending) => pending.await.map(drop),
