@@ -9,6 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::SystemTime;
 
+use percent_encoding::percent_decode_str;
+
 use crate::Port;
 
 /// How the server differs from a good one.
@@ -234,13 +236,10 @@ impl Shared {
         let mut words = head.split(' ');
         let (method, target) = (words.next()?, words.next()?);
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let query: BTreeMap<String, String> = query
-            .split('&')
-            .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-            .map(|(name, value)| (decoded(name), decoded(&value.replace('+', " "))))
-            .collect();
-        let name =
-            decoded(path.trim_start_matches('/').split_once('/').map_or("", |(_, name)| name));
+        let query: BTreeMap<String, String> =
+            form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        let name = path.trim_start_matches('/').split_once('/').map_or("", |(_, name)| name);
+        let name = percent_decode_str(name).decode_utf8_lossy().into_owned();
         Some(match method {
             "PUT" => {
                 state.objects.insert(name, (body, SystemTime::now()));
@@ -321,20 +320,6 @@ fn read_line(reader: &mut impl BufRead) -> Option<String> {
     let mut line = String::new();
     let read = reader.read_line(&mut line).ok()?;
     (read > 0).then(|| line.trim_end().to_owned())
-}
-
-/// Without percent encoding.
-fn decoded(text: &str) -> String {
-    let mut bytes = Vec::new();
-    let mut rest = text.as_bytes();
-    while let Some((first, behind)) = rest.split_first() {
-        let digits = behind.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        let byte = byte.filter(|_| *first == b'%');
-        bytes.push(byte.unwrap_or(*first));
-        rest = if byte.is_some() { &behind[2..] } else { behind };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 const ENTITIES: [(&str, &str); 5] =
