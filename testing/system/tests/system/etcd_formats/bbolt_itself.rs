@@ -2,7 +2,6 @@
 //!
 //! Needs Go and its modules. Without them the test says so and passes.
 
-use std::fmt::Write as _;
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
@@ -68,8 +67,5 @@ fn write(path: &Path, page_size: PageSize, content: Content<'_>) -> String {
         }
     }
     writer.finish().unwrap();
-    hash.finalize().iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").unwrap();
-        text
-    })
+    hex::encode(hash.finalize())
 }

@@ -71,15 +71,17 @@ fn reason(text: &str) -> &str {
 
 impl Case {
     fn line(&self) -> String {
-        let hex = |der: &CertificateDer<'_>| -> String {
-            der.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
-        };
         let list = |list: &[CertificateDer<'_>]| match list {
             [] => "-".to_owned(),
-            list => list.iter().map(hex).collect::<Vec<_>>().join(","),
+            list => list.iter().map(hex::encode).collect::<Vec<_>>().join(","),
         };
         let server = self.server.unwrap_or("-");
-        format!("{server} {} {} {}\n", hex(&self.own), list(&self.sent), list(&self.trusted))
+        format!(
+            "{server} {} {} {}\n",
+            hex::encode(&self.own),
+            list(&self.sent),
+            list(&self.trusted)
+        )
     }
 
     fn judge(&self) -> String {

@@ -64,9 +64,6 @@ fn verify(server: &str, own: &str, sent: &str, trusted: &str) -> Result<(), Erro
 }
 
 fn certificates(list: &str) -> Vec<CertificateDer<'static>> {
-    let decode = |hex: &str| {
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        (0..hex.len()).step_by(2).map(byte).collect::<Vec<_>>().into()
-    };
-    list.split(',').filter(|hex| *hex != "-").map(decode).collect()
+    let decode = |text: &str| CertificateDer::from(hex::decode(text).unwrap());
+    list.split(',').filter(|text| *text != "-").map(decode).collect()
 }

@@ -3,7 +3,6 @@
 //! Needs Go and etcd's modules; without them the test is skipped.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -198,27 +197,20 @@ impl Contents {
             EntryType::EntryNormal => {
                 let request = InternalRaftRequest::decode(entry.data.clone()).unwrap();
                 if let Some(put) = request.put {
-                    let (key, value) = (hex(&put.key), hex(&put.value));
+                    let (key, value) = (hex::encode(&put.key), hex::encode(&put.value));
                     self.lines.push(format!("put {index} {term} {key} {value}"));
                     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
                     self.puts.insert((text(&put.key), text(&put.value)));
                 } else {
-                    self.lines.push(format!("entry {index} {term} 0 {}", hex(&entry.data)));
+                    self.lines.push(format!("entry {index} {term} 0 {}", hex::encode(&entry.data)));
                 }
             }
             EntryType::EntryConfChangeV2 => {
-                let data = hex(&entry.data);
+                let data = hex::encode(&entry.data);
                 self.lines.push(format!("entry {index} {term} {} {data}", entry.r#type));
             }
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string takes everything");
-        text
-    })
 }
 
 fn ids(ids: &[u64]) -> String {
