@@ -180,7 +180,7 @@ impl Session {
             .replace("MEMBER_ID", &self.member_id)
             .replace("UNUSED", &self.unused_address())
             .replace("DIR", &self.dir);
-        let words = shell_words(&line);
+        let words = shlex::split(&line).expect("all quotes are closed");
         let mut words = words.iter().map(String::as_str).peekable();
         let mut tool = self.tool.clone();
         // The default of 5 s is not always enough for machines that run tests.
@@ -314,24 +314,6 @@ fn mask_after(line: &str, name: &str, mask: &str) -> String {
         out = out + name + mask + rest;
     }
     out
-}
-
-/// Splits as a shell would: spaces, and both kinds of quotes without any escapes.
-fn shell_words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    for c in line.chars() {
-        match (quote, c) {
-            (Some(open), c) if c == open => quote = None,
-            (None, '\'' | '"') => {
-                quote = Some(c);
-                word.get_or_insert_default();
-            }
-            (None, ' ') => words.extend(word.take()),
-            (_, c) => word.get_or_insert_default().push(c),
-        }
-    }
-    words.extend(word);
-    words
 }
 
 /// The lines from the first difference on.

@@ -53,27 +53,14 @@ fn steps(document: &str) -> Vec<Step> {
         if line.starts_with("```") {
             is_console = line == "```console";
         } else if let Some(command) = line.strip_prefix("$ ").filter(|_| is_console) {
-            steps.push(Step { words: words(command), output: String::new() });
+            let words = shlex::split(command).expect("all quotes are closed");
+            steps.push(Step { words, output: String::new() });
         } else if let Some(step) = steps.last_mut().filter(|_| is_console) {
             step.output.push_str(line);
             step.output.push('\n');
         }
     }
     steps
-}
-
-/// Splits at spaces outside of double quotes. The document uses no other syntax of the shell.
-fn words(command: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let mut is_quoted = false;
-    for letter in command.chars() {
-        match letter {
-            '"' => is_quoted = !is_quoted,
-            ' ' if !is_quoted => words.push(String::new()),
-            other => words.last_mut().expect("never empty").push(other),
-        }
-    }
-    words
 }
 
 /// The members and commands of the document.
