@@ -62,5 +62,6 @@ mod tls;
 mod tls_members;
 mod upgrade;
 mod user_limits;
+mod verbatim;
 mod version_hold;
 mod wal_of_members;

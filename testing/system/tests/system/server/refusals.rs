@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use retcd_client::{Client, Txn};
 use retcd_testkit::fixture::assert_refused;
 use retcd_testkit::{Member, server_binary};
+use tonic::transport::Endpoint;
+
+use crate::server::verbatim;
 
 struct Fixture {
     client: Client,
@@ -126,65 +129,8 @@ async fn malformed_messages_and_unknown_methods_are_refused() {
 }
 
 /// A unary call with an already encoded message.
-async fn call(
-    member: &Member,
-    path: &'static str,
-    message: &'static [u8],
-) -> Result<Bytes, tonic::Status> {
-    let endpoint = format!("http://{}", member.endpoint());
-    let channel = tonic::transport::Endpoint::from_shared(endpoint)
-        .expect("a URL")
-        .connect()
-        .await
-        .expect("it listens");
-    let mut grpc = tonic::client::Grpc::new(channel);
-    grpc.ready().await.expect("the channel is open");
-    let request = tonic::Request::new(Bytes::from_static(message));
-    let path = http::uri::PathAndQuery::from_static(path);
-    grpc.unary(request, path, Raw).await.map(tonic::Response::into_inner)
-}
-
-/// A codec that passes bytes through.
-#[derive(Clone, Copy)]
-struct Raw;
-
-impl tonic::codec::Codec for Raw {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Raw;
-    type Decoder = Raw;
-
-    fn encoder(&mut self) -> Raw {
-        Raw
-    }
-
-    fn decoder(&mut self) -> Raw {
-        Raw
-    }
-}
-
-impl tonic::codec::Encoder for Raw {
-    type Item = Bytes;
-    type Error = tonic::Status;
-
-    fn encode(
-        &mut self,
-        item: Bytes,
-        buffer: &mut tonic::codec::EncodeBuf<'_>,
-    ) -> Result<(), tonic::Status> {
-        buffer.put(item);
-        Ok(())
-    }
-}
-
-impl tonic::codec::Decoder for Raw {
-    type Item = Bytes;
-    type Error = tonic::Status;
-
-    fn decode(
-        &mut self,
-        buffer: &mut tonic::codec::DecodeBuf<'_>,
-    ) -> Result<Option<Bytes>, tonic::Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
-    }
+async fn call(member: &Member, path: &str, message: &[u8]) -> Result<Bytes, tonic::Status> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", member.endpoint())).expect("a URL");
+    let channel = endpoint.connect().await.expect("it listens");
+    verbatim::call(channel, path, tonic::Request::new(message.to_vec())).await
 }

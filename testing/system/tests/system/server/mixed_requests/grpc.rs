@@ -1,12 +1,13 @@
 //! [`Caller`]: unary calls whose bytes the test chooses.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use prost::Message;
 use retcd_api::etcdserverpb as pb;
 use retcd_testkit::CLUSTER_TIMEOUT;
 use tonic::Status;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
+
+use crate::server::verbatim;
 
 pub(super) const PASSWORD: &str = "p";
 
@@ -51,45 +52,6 @@ impl Caller {
         if let Some(token) = &self.token {
             request.metadata_mut().insert("token", token.parse().unwrap());
         }
-        let mut grpc = tonic::client::Grpc::new(self.channel.clone());
-        grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let path = format!("/etcdserverpb.{method}").parse().unwrap();
-        Ok(grpc.unary(request, path, Verbatim).await?.into_inner())
-    }
-}
-
-struct Verbatim;
-
-impl Codec for Verbatim {
-    type Encode = Vec<u8>;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Verbatim
-    }
-
-    fn decoder(&mut self) -> Self {
-        Verbatim
-    }
-}
-
-impl Encoder for Verbatim {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&message);
-        Ok(())
-    }
-}
-
-impl Decoder for Verbatim {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+        verbatim::call(self.channel.clone(), &format!("/etcdserverpb.{method}"), request).await
     }
 }
