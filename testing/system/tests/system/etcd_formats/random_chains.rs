@@ -11,12 +11,13 @@ use retcd_testkit::go_program;
 use tokio_rustls::rustls::Error;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 
+use crate::fixture::setting;
+
 /// `verificationTime` of the generator.
 const NOW_SECONDS: u64 = 1_893_456_000;
 
 #[test]
 fn random_chains_get_the_verdict_of_go() {
-    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     compare(setting("RETCD_CHAINS_SEED", 0), setting("RETCD_CHAINS", 1_000));
 }
 

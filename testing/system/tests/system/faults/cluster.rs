@@ -17,6 +17,8 @@ use retcd_testkit::{
 };
 use tokio::sync::Semaphore;
 
+use crate::fixture::setting;
+
 /// The number of clusters that run at the same time under `cargo test`. Under nextest each test is
 /// a process, and a test group sets the limit.
 static CLUSTERS: Semaphore = Semaphore::const_new(2);
@@ -26,13 +28,7 @@ pub(crate) const WRITES: usize = 100;
 
 /// How long a fault lasts.
 fn fault_duration() -> Duration {
-    Duration::from_secs(number("FAULT_SECONDS", 3))
-}
-
-/// The number in an environment variable.
-fn number<T: std::str::FromStr>(variable: &str, otherwise: T) -> T {
-    let Ok(text) = std::env::var(variable) else { return otherwise };
-    text.parse().unwrap_or_else(|_| panic!("{variable} is no number"))
+    Duration::from_secs(setting("FAULT_SECONDS", 3))
 }
 
 /// Waits for the duration of a fault.
@@ -312,14 +308,14 @@ async fn members_of_all_kinds_that_lose_their_disks() {
     etcdctl.expect(&["role", "add", "secret-role"]);
     let load = Load { writers: 8, watchers: 3, ..Load::default() };
     let mut workload = Workload::start(&cluster, load);
-    workload.add_ballast(number("BALLAST_MB", 1) * 1_000_000).await;
+    workload.add_ballast(setting("BALLAST_MB", 1) * 1_000_000).await;
     for plan in [of_kind("--observer"), of_kind("--observer"), MemberPlan::new()] {
         let slot = cluster.join(plan.with_args(&[&key]));
         cluster.joined(slot).await;
     }
     workload.update_members(&cluster);
     let mut longest = Duration::ZERO;
-    for round in 0..number("LOST_DISKS", 6) {
+    for round in 0..setting("LOST_DISKS", 6) {
         workload.wait_for_writes(WRITES).await;
         let (slot, began) = (round % cluster.slots().len(), Instant::now());
         let leads = cluster.leader().await == slot;
@@ -330,7 +326,7 @@ async fn members_of_all_kinds_that_lose_their_disks() {
         println!("member {slot} is back after {:.1?}; it was the leader: {leads}", began.elapsed());
         let members = cluster.members(slot).await.map(|members| members.len());
         assert!(members.is_none_or(|count| count == 6), "{members:?} members");
-        let next = began + Duration::from_secs(number("LOST_DISK_SECONDS", 0));
+        let next = began + Duration::from_secs(setting("LOST_DISK_SECONDS", 0));
         tokio::time::sleep_until(next.into()).await;
     }
     let report = workload.finish(&mut cluster).await;

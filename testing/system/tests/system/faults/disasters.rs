@@ -29,6 +29,8 @@ use retcd_testkit::{
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
+use crate::fixture::setting;
+
 /// What may be lost: the time between two objects of the log, and that of writing one.
 const LOSS_MAX: Duration = Duration::from_secs(2);
 /// How long the store is well again before the loss.
@@ -36,10 +38,6 @@ const RECOVERY: Duration = Duration::from_secs(6);
 const WRITERS: u64 = 4;
 /// Between two writes of a client.
 const PAUSE: Duration = Duration::from_millis(4);
-
-fn number(variable: &str, usual: u64) -> u64 {
-    std::env::var(variable).map_or(usual, |number| number.parse().expect("it is a number"))
-}
 
 /// What happens to the store before the loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -335,11 +333,11 @@ async fn read(member: &Member) -> BTreeMap<String, u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_acknowledged_survives_the_loss_of_all_disks() {
     let begun = Instant::now();
-    let (first, rounds) = (number("SEED", 0), number("ROUNDS", 4));
+    let (first, rounds): (u64, u64) = (setting("SEED", 0), setting("ROUNDS", 4));
     let has_other_server = std::env::var_os("BACKUP_URL").is_some();
     let next = Arc::new(Mutex::new(first..first + rounds));
     let mut players = JoinSet::new();
-    for _ in 0..number("AT_ONCE", 1) {
+    for _ in 0..setting("AT_ONCE", 1) {
         let next = next.clone();
         players.spawn(async move {
             let mut failed = Vec::new();

@@ -10,13 +10,14 @@ use std::time::Duration;
 use retcd_checkers::Rng;
 use retcd_testkit::{Cluster, Fault, HolderReport, Holders, Plan};
 
+use crate::fixture::setting;
+
 /// How often names are taken before and after a fault.
 const HOLDS: usize = 8;
 
 #[tokio::test]
 async fn there_is_one_holder_at_a_time() {
-    let rounds: usize =
-        std::env::var("ROUNDS").map_or(6, |rounds| rounds.parse().expect("ROUNDS is a number"));
+    let rounds: usize = setting("ROUNDS", 6);
     let short_timeout = ["--heartbeat-interval", "50", "--election-timeout", "500"];
     let mut cluster = Cluster::start(Plan::new(3).with_args(&short_timeout).with_links()).await;
     let mut dice = Rng::random();

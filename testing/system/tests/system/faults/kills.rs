@@ -15,6 +15,8 @@ use retcd_testkit::wait::Deadline;
 use retcd_testkit::{CLUSTER_TIMEOUT, Member, server_binary};
 use tokio::task::JoinSet;
 
+use crate::fixture::setting;
+
 const WRITERS: usize = 16;
 
 /// The writes of one writer.
@@ -102,8 +104,7 @@ async fn check(client: &Client, writer: usize, known: &Acknowledged) {
 
 #[tokio::test]
 async fn kills_lose_no_acknowledged_write() {
-    let kills: u64 =
-        std::env::var("KILLS").map_or(20, |kills| kills.parse().expect("KILLS is a number"));
+    let kills: u64 = setting("KILLS", 20);
     // With a small snapshot count, log files are also created and deleted between kills.
     let mut member = Member::start(&server_binary(), &["--snapshot-count", "500"]);
     let mut known = vec![Acknowledged::default(); WRITERS];

@@ -21,9 +21,7 @@ use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, Load, Member, MemberPlan, Plan, TIMEOUT, Workload, server_binary,
 };
 
-fn number_from(variable: &str, otherwise: u64) -> u64 {
-    std::env::var(variable).map_or(otherwise, |text| text.parse().expect("it is a number"))
-}
+use crate::fixture::setting;
 
 /// A file of the log, the database or a snapshot, which has something in it.
 fn choose_file(data_dir: &Path, numbers: &mut Numbers) -> Option<PathBuf> {
@@ -79,7 +77,7 @@ async fn until_caught_up(cluster: &mut Cluster, slot: usize) {
 
 #[tokio::test]
 async fn a_member_with_a_flipped_bit_catches_up_again() {
-    let (flips, seed) = (number_from("FLIPS", 6), number_from("SEED", 1));
+    let (flips, seed): (u64, u64) = (setting("FLIPS", 6), setting("SEED", 1));
     let mut numbers = Numbers(seed);
     // Few entries between two snapshots, so that there are some.
     let mut cluster = Cluster::start(Plan::new(3).with_args(&["--snapshot-count", "300"])).await;

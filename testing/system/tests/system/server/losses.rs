@@ -17,11 +17,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::corruption::{VALUE, change_value};
-use crate::fixture::put;
-
-fn disasters() -> u64 {
-    std::env::var("DISASTERS").map_or(2, |disasters| disasters.parse().expect("it is a number"))
-}
+use crate::fixture::{put, setting};
 
 /// Creates the data directory of each member again, by a command of `etcdutl`.
 fn recreate(cluster: &Cluster, how: &[&str]) -> String {
@@ -85,7 +81,7 @@ async fn a_cluster_without_disks_comes_back_from_its_backup() {
     let flags = ["--backup-url", &location, "--backup-copy-interval", "3s"];
     let mut cluster = Cluster::start(Plan::new(3).with_args(&flags)).await;
     let workload = Workload::start(&cluster, load());
-    for disaster in 0..disasters() {
+    for disaster in 0..setting::<u64>("DISASTERS", 2) {
         let killed = end_all(&mut cluster, &workload, disaster).await;
         workload.may_have_lost(killed, Duration::from_secs(2));
         for slot in cluster.slots() {
@@ -119,7 +115,7 @@ async fn a_cluster_without_a_majority_comes_back_from_the_disks_that_are_left() 
     let mut cluster = Cluster::start(Plan::new(3)).await;
     let workload = Workload::start(&cluster, load());
     let lefts = [Left::Two, Left::TwoHalves, Left::One];
-    for disaster in 0..disasters().max(3) {
+    for disaster in 0..setting::<u64>("DISASTERS", 2).max(3) {
         let left = lefts[usize::try_from(disaster % 3).unwrap()];
         let killed = end_all(&mut cluster, &workload, disaster).await;
         let old = TempDir::new().unwrap();

@@ -9,6 +9,8 @@ use std::sync::Mutex;
 use retcd_mutants::{Mutant, is_on, switch};
 use retcd_sim::{Plan, simulate};
 
+use crate::fixture::from_environment;
+
 /// Seeds to try per mistake: some have an effect only in rare cases.
 const SEEDS: u64 = 3000;
 
@@ -112,10 +114,6 @@ fn find(mutant: Mutant, seed: u64) -> Option<String> {
     }
 }
 
-fn from_environment(name: &str) -> Option<String> {
-    std::env::var(name).ok()
-}
-
 /// Injected bugs fail assertions by the hundred. The hook is process-wide, so it still prints all other panics.
 fn silence_panics_of_mutants() {
     let print = take_hook();
@@ -130,8 +128,8 @@ fn silence_panics_of_mutants() {
 #[cfg_attr(not(debug_assertions), ignore = "a release build has no injected bugs")]
 fn every_mutant_is_found() {
     silence_panics_of_mutants();
-    let only = from_environment("SIM_MUTANT");
-    let seeds = from_environment("SIM_MUTANT_SEEDS").map(|seeds| seeds.parse().unwrap());
+    let only: Option<String> = from_environment("SIM_MUTANT");
+    let seeds = from_environment("SIM_MUTANT_SEEDS");
     let is_wanted =
         |mutant: &&Mutant| only.as_ref().is_none_or(|name| *name == format!("{mutant:?}"));
     let is_simulated = |mutant: &&Mutant| !OF_PROCESSES.contains(mutant) && !mutant.is_of_backup();

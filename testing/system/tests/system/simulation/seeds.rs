@@ -6,26 +6,23 @@ use std::time::Duration;
 
 use retcd_sim::{Counts, Plan, Run, check, divergence, simulate};
 
+use crate::fixture::from_environment;
+
 /// How long seeds are run with `LONG_TESTS`: enough for hundreds.
 const DURATION: Duration = Duration::from_secs(20);
 /// So many are always run.
 const SEEDS_MIN: u64 = 100;
 
-fn from_environment(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
-}
-
 /// Runs as many seeds as are wanted; with `LONG_TESTS`, as many as fit into `duration`.
 fn run_seeds(plan: fn(u64) -> Plan, duration: Duration) -> Counts {
-    if let Some(seed) = from_environment("SIM_SEED") {
+    if let Some(seed) = from_environment::<u64>("SIM_SEED") {
         let Run { violations, counts, trace, .. } = simulate(plan(seed), true);
         println!("{trace}\n{counts:#?}");
         assert!(violations.is_empty(), "seed {seed}: {violations:#?}");
         return counts;
     }
-    let first = from_environment("SIM_FIRST").unwrap_or(0);
-    let seeds = from_environment("SIM_SEEDS");
+    let first = from_environment::<u64>("SIM_FIRST").unwrap_or(0);
+    let seeds = from_environment::<u64>("SIM_SEEDS");
     let is_long = std::env::var_os("LONG_TESTS").is_some();
     let started = std::time::Instant::now();
     let next = AtomicU64::new(first);
@@ -141,8 +138,8 @@ fn promoted_shadows_leave_without_campaigning() {
 /// The same variables choose the seeds.
 #[test]
 fn diverged_members_are_found_and_intact_ones_are_not_accused() {
-    let first = from_environment("SIM_FIRST").unwrap_or(0);
-    let seeds = from_environment("SIM_SEEDS").unwrap_or(3 * SEEDS_MIN);
+    let first = from_environment::<u64>("SIM_FIRST").unwrap_or(0);
+    let seeds = from_environment::<u64>("SIM_SEEDS").unwrap_or(3 * SEEDS_MIN);
     let mut sum = divergence::Counts::default();
     // In these, a voter is ahead of one that has matched, and one repeats a copied compaction hash.
     for seed in (first..first + seeds).chain([1028, 1972]) {

@@ -24,6 +24,8 @@ use tokio::task::JoinSet;
 use self::grpc::Caller;
 use self::requests::{Generator, USERS};
 
+use crate::fixture::setting;
+
 const ETCD: usize = 0;
 const ROUND: u64 = 200;
 const CONCURRENCY: usize = 16;
@@ -45,9 +47,8 @@ async fn beside_etcd_3_7() {
 
 async fn compare_with(programs: Option<PathBuf>) {
     let Some(programs) = programs else { return };
-    let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let count = number("MIXED_REQUESTS").unwrap_or(4000);
-    let mut rng = Rng::from_seed(number("MIXED_SEED").unwrap_or(1));
+    let count: u64 = setting("MIXED_REQUESTS", 4000);
+    let mut rng = Rng::from_seed(setting("MIXED_SEED", 1));
     let cluster = start(MemberPlan::of(&programs.join("etcd"))).await;
     let (mut revision, mut accepted, mut methods) = (1, 0, BTreeSet::new());
     for round in 0..count.div_ceil(ROUND) {

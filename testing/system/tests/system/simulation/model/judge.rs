@@ -7,6 +7,8 @@ use std::process::Command;
 use retcd_sim::model::Line;
 use retcd_testkit::skip_without;
 
+use crate::fixture::from_environment;
+
 const TLC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../sim/model/tlc.sh");
 /// The script's exit code when a program is missing, or a download fails.
 const MISSING: i32 = 77;
@@ -29,11 +31,6 @@ impl Refusal {
         let (line, state) = (self.line + 1, &self.state);
         format!("{}\nthis line, number {line}, is refused; the model has {state}", shown.join("\n"))
     }
-}
-
-pub(crate) fn from_environment<T: std::str::FromStr>(name: &str) -> Option<T> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} cannot be {text}")))
 }
 
 pub(crate) fn json(line: &Line) -> String {

@@ -13,7 +13,8 @@ use retcd_mutants::{Mutant, switch};
 use retcd_sim::Plan;
 use retcd_sim::model::{self, Event, Kind, Line, Trace};
 
-use judge::{check_module, from_environment, is_available, json, judge};
+use crate::fixture::from_environment;
+use judge::{check_module, is_available, json, judge};
 
 /// Enough for every kind of run and of line.
 const TRACES: u64 = 16;
