@@ -10,6 +10,8 @@ use retcd_bbolt::{KEY_LEN_MAX, PageSize, Writer};
 use retcd_testkit::go_program;
 use sha2::{Digest, Sha256};
 
+use crate::fixture::stdout_of;
+
 /// Buckets as (name, entries, length of keys, length of values); their keys end in a number.
 type Content<'a> = &'a [(&'a str, usize, usize, usize)];
 
@@ -30,19 +32,15 @@ fn bbolt_finds_nothing_wrong() {
     for (page_size, content) in contents {
         let path = dir.path().join("db");
         let expected = write(&path, PageSize::new(page_size).unwrap(), content);
-        let output = Command::new(&checker).arg(&path).output().unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "pages of {page_size}, {content:?}: {errors}");
-        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), expected, "{content:?}");
+        let digest = stdout_of(Command::new(&checker).arg(&path));
+        assert_eq!(digest.trim(), expected, "pages of {page_size}, {content:?}");
     }
     // bbolt's asserts on the number of children come with deletions, so each count of leaves near a full branch.
     for count in 1..70 {
         let path = dir.path().join("db");
         let expected = write(&path, PageSize::new(1024).unwrap(), &[("b", count, 150, 800)]);
-        let output = Command::new(&checker).arg(&path).output().unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{count} leaves: {errors}");
-        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), expected, "{count} leaves");
+        let digest = stdout_of(Command::new(&checker).arg(&path));
+        assert_eq!(digest.trim(), expected, "{count} leaves");
     }
 }
 

@@ -15,6 +15,8 @@ use retcd_testkit::{Member, Tool, real_etcd};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use crate::fixture::stdout_of;
+
 type Content = BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 const KEYS: i64 = 20_000;
@@ -269,10 +271,7 @@ fn handmade() -> Content {
 }
 
 fn etcdutl(etcd: &Path, args: &[&str]) -> String {
-    let output = Command::new(etcd.join("etcdutl")).args(args).output().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{args:?}: {errors}");
-    String::from_utf8(output.stdout).unwrap()
+    stdout_of(Command::new(etcd.join("etcdutl")).args(args))
 }
 
 fn json(tool: &Tool, args: &[&str]) -> Value {

@@ -11,7 +11,7 @@ use retcd_testkit::go_program;
 use tokio_rustls::rustls::Error;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 
-use crate::fixture::setting;
+use crate::fixture::{setting, stdout_of};
 
 /// `verificationTime` of the generator.
 const NOW_SECONDS: u64 = 1_893_456_000;
@@ -30,9 +30,7 @@ fn cross_signed_cas_reach_the_signature_limit_as_in_go() {
 fn compare(first: usize, count: usize) {
     let Some(generator) = go_program("go/chains") else { return };
     let arguments = [format!("-random={count}"), format!("-seed={first}")];
-    let output = Command::new(generator).args(arguments).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let output = String::from_utf8_lossy(&output.stdout);
+    let output = stdout_of(Command::new(generator).args(arguments));
     assert_eq!(output.lines().count(), count);
 
     let (mut accepted, mut stricter, mut differences) = (0, 0, Vec::new());

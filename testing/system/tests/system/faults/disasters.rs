@@ -29,7 +29,7 @@ use retcd_testkit::{
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::fixture::setting;
+use crate::fixture::{setting, stdout_of};
 
 /// What may be lost: the time between two objects of the log, and that of writing one.
 const LOSS_MAX: Duration = Duration::from_secs(2);
@@ -313,9 +313,7 @@ fn restore(location: &str, environment: &[(&str, String)]) -> Member {
     Member::start_on(&server_binary(), &[], |dir| {
         let mut command = Command::new(binary("etcdutl"));
         command.args(["restore", "--from", location, "--data-dir"]).arg(dir.join("data"));
-        command.envs(environment.iter().map(|(name, value)| (name, value)));
-        let output = command.output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        stdout_of(command.envs(environment.iter().map(|(name, value)| (name, value))));
     })
 }
 

@@ -20,7 +20,7 @@ use retcd_testkit::fixture::{client_of, etcdctl_of};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, binary, real_etcd};
 use tempfile::TempDir;
 
-use crate::fixture::revision;
+use crate::fixture::{revision, stdout_of};
 
 fn forced() -> MemberPlan {
     MemberPlan::new().with_args(&["--force-new-cluster"])
@@ -209,8 +209,7 @@ async fn an_election_after_the_last_commit_does_not_prevent_a_restore_to_several
     let (mut restore, new) = (Command::new(binary("etcdutl")), TempDir::new().unwrap());
     restore.args(["snapshot", "restore", "--skip-hash-check"]).current_dir(&new);
     restore.arg("--initial-cluster=default=http://localhost:2380,other=http://a:1");
-    let output = restore.arg(cluster.data_dir(0).join("member/snap/db")).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    stdout_of(restore.arg(cluster.data_dir(0).join("member/snap/db")));
 }
 
 /// The second restore raises the revision by little, because the clock has hardly advanced.

@@ -12,10 +12,7 @@ use retcd_testkit::{
 };
 use tempfile::TempDir;
 
-fn run(command: &mut Command) {
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
+use crate::fixture::stdout_of;
 
 async fn put(cluster: &mut Cluster, slot: usize, key: &'static str) {
     let put = PutRequest { key: key.into(), ..PutRequest::default() };
@@ -48,7 +45,7 @@ async fn roll_back_two(cluster: &mut Cluster) {
     put(cluster, 0, "common").await;
     (0..3).for_each(|slot| cluster.kill(slot));
     for slot in 0..3 {
-        run(Command::new("cp").arg("-R").arg(cluster.data_dir(slot)).arg(snapshot(slot)));
+        stdout_of(Command::new("cp").arg("-R").arg(cluster.data_dir(slot)).arg(snapshot(slot)));
         cluster.start_again_as(slot, &server_binary());
     }
     put(cluster, 2, "discarded").await;
@@ -102,7 +99,7 @@ async fn members_that_have_run_the_last_release_meanwhile_stay_in_their_history(
 fn recover_alone(cluster: &Cluster, slot: usize, from: &Path, flags: &[&str]) {
     let mut command = Command::new(binary("etcdutl"));
     command.arg("recover").arg(from).args(["--name", cluster.name(slot)]).args(flags);
-    run(command.arg("--data-dir").arg(cluster.data_dir(slot)));
+    stdout_of(command.arg("--data-dir").arg(cluster.data_dir(slot)));
 }
 
 #[tokio::test]
@@ -175,14 +172,16 @@ async fn a_forgotten_member_stops_neither_an_established_nor_a_restored_cluster(
         if is_restored {
             let file = dir.path().join("snapshot");
             let mut save = Command::new(binary("etcdctl"));
-            run(save.args(["--endpoints", &cluster.endpoint(0), "snapshot", "save"]).arg(&file));
+            stdout_of(
+                save.args(["--endpoints", &cluster.endpoint(0), "snapshot", "save"]).arg(&file),
+            );
             cluster.kill(0);
             std::fs::remove_dir_all(&data).unwrap();
             let mut restore = Command::new(binary("etcdutl"));
             restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&data);
             restore.args(["--name", cluster.name(0)]);
             restore.args(["--initial-cluster", &cluster.flags(0).cluster_entry()]);
-            run(restore.args(["--initial-advertise-peer-urls", &cluster.peer_url(0)]));
+            stdout_of(restore.args(["--initial-advertise-peer-urls", &cluster.peer_url(0)]));
         } else {
             cluster.stop(0).await;
             std::fs::write(data.join("member/bootstrapped"), stamp).unwrap();

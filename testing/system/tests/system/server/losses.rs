@@ -17,7 +17,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::corruption::{VALUE, change_value};
-use crate::fixture::{put, setting};
+use crate::fixture::{put, setting, stdout_of};
 
 /// Creates the data directory of each member again, by a command of `etcdutl`.
 fn recreate(cluster: &Cluster, how: &[&str]) -> String {
@@ -35,9 +35,7 @@ fn recreate(cluster: &Cluster, how: &[&str]) -> String {
         command.args(["--initial-advertise-peer-urls", &cluster.peer_url(slot)]);
         // The checkers read the history from its beginning.
         command.args(["--bump-revision", "0"]);
-        let output = command.output().expect("etcdutl can be run");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        outputs += &String::from_utf8_lossy(&output.stdout);
+        outputs += &stdout_of(&mut command);
     }
     outputs
 }

@@ -11,7 +11,7 @@ use retcd_testkit::{
     skip,
 };
 
-use crate::fixture::is_ours;
+use crate::fixture::{is_ours, stdout_of};
 
 /// The common names of the server's certificate and of a client's.
 const SERVER: &str = "server";
@@ -61,7 +61,7 @@ impl TlsMember {
     }
 
     fn curl(&self, args: &[&str]) -> String {
-        output(self.curl_command(args))
+        stdout_of(&mut self.curl_command(args))
     }
 }
 
@@ -89,14 +89,7 @@ fn etcdctls() -> Vec<std::path::PathBuf> {
 }
 
 fn curl(args: &[&str]) -> String {
-    output(curl_command(args))
-}
-
-fn output(mut command: Command) -> String {
-    let output = command.output().expect("curl can be run");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {errors}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    stdout_of(&mut curl_command(args))
 }
 
 fn put(tool: &Tool) -> Outcome {

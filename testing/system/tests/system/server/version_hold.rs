@@ -5,7 +5,7 @@ use std::process::Command;
 use retcd_testkit::fixture::{client_of, etcdctl_of};
 use retcd_testkit::{Cluster, MemberPlan, Plan, binary, http, older_etcd};
 
-use crate::fixture::put;
+use crate::fixture::{put, stdout_of};
 
 fn holding() -> MemberPlan {
     MemberPlan::new().with_args(&["--hold-cluster-version"])
@@ -65,9 +65,7 @@ async fn a_member_returns_to_etcd_3_5_until_the_hold_is_released() {
     let old = dir.with_extension("retcd");
     std::fs::rename(&dir, &old).unwrap();
     let mut export = Command::new(binary("etcdutl"));
-    export.args(["export", "--data-dir"]).arg(old).arg("--output-dir").arg(dir);
-    let exported = export.output().unwrap();
-    assert!(exported.status.success(), "{exported:?}");
+    stdout_of(export.args(["export", "--data-dir"]).arg(old).arg("--output-dir").arg(dir));
     cluster.start_again_with(2, etcd);
     write(&mut cluster, 2).await;
 

@@ -18,6 +18,8 @@ use retcd_storage::wal;
 use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, go_program};
 
+use crate::fixture::stdout_of;
+
 /// Entries between two snapshots.
 const SNAPSHOT_COUNT: u64 = 20;
 /// The number of puts in each round: enough for a snapshot.
@@ -133,10 +135,8 @@ struct Contents {
 }
 
 fn read_by_etcd(reader: &Path, data_dir: &Path, from: u64) -> Vec<String> {
-    let output = Command::new(reader).arg(data_dir).arg(from.to_string()).output().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "etcd cannot read {}: {errors}", data_dir.display());
-    String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
+    let output = stdout_of(Command::new(reader).arg(data_dir).arg(from.to_string()));
+    output.lines().map(str::to_owned).collect()
 }
 
 fn first_snapshot(data_dir: &Path) -> u64 {
