@@ -2,6 +2,8 @@
 
 use retcd_testkit::{Member, Port, Tool, binary, server_binary};
 
+use crate::fixture::refusal;
+
 struct Setting {
     member: Member,
     dir: tempfile::TempDir,
@@ -29,12 +31,6 @@ impl Setting {
         std::fs::write(&path, content).unwrap();
         path.display().to_string()
     }
-}
-
-fn refusal(tool: &Tool, args: &[&str]) -> String {
-    let outcome = tool.run(args);
-    assert_ne!(outcome.code, 0);
-    String::from_utf8_lossy(&outcome.stderr).into_owned()
 }
 
 const FIRST: &str = r#"{"enabled": true,

@@ -7,7 +7,7 @@ use retcd_testkit::{
 };
 use tempfile::TempDir;
 
-use crate::fixture::is_ours;
+use crate::fixture::{is_ours, refusal};
 
 const USERS: &str = r#"{"roles": [{"name": "app", "permissions": [{"type": "readwrite", "key": "app/", "prefix": true}]}],
     "users": [{"name": "root", "passwordFile": "root"}, {"name": "web", "passwordFile": "web", "roles": ["app"]}]}"#;
@@ -22,17 +22,11 @@ fn auth_file(users: &str) -> (TempDir, String) {
     (dir, flag)
 }
 
-fn refusal(etcdctl: &Tool, line: &str) -> String {
-    let outcome = etcdctl.run(&line.split(' ').collect::<Vec<_>>());
-    assert_ne!(outcome.code, 0, "{line}");
-    String::from_utf8_lossy(&outcome.stderr).into_owned()
-}
-
 fn expect_users_of_the_file(anonymous: &Tool) {
-    assert!(refusal(anonymous, "put app/a 1").contains("user name is empty"));
+    assert!(refusal(anonymous, &["put", "app/a", "1"]).contains("user name is empty"));
     let web = anonymous.with_env("ETCDCTL_USER", "web:web-secret");
     web.expect(&["put", "app/a", "1"]);
-    assert!(refusal(&web, "put other 1").contains("permission denied"));
+    assert!(refusal(&web, &["put", "other", "1"]).contains("permission denied"));
     anonymous.with_env("ETCDCTL_USER", "root:root-secret").expect(&["put", "other", "1"]);
 }
 
@@ -43,7 +37,7 @@ fn a_member_has_its_users_from_the_first_call_on_and_keeps_later_changes() {
     let anonymous = Tool::new(&binary("etcdctl"), &member.endpoint());
     expect_users_of_the_file(&anonymous);
     let root = anonymous.with_env("ETCDCTL_USER", "root:root-secret");
-    assert!(refusal(&root, "auth disable").contains("without --auth-file"));
+    assert!(refusal(&root, &["auth", "disable"]).contains("without --auth-file"));
     assert!(!member.process().lines_after(0).concat().contains("-secret"));
     assert!(files_with(&member.data_dir(), &["web-secret"]).is_empty());
 
@@ -85,7 +79,7 @@ async fn a_member_refuses_clients_until_it_has_replaced_the_users_of_an_open_clu
     open.with_env("ETCDCTL_USER", "root:root-secret").expect(&["auth", "disable"]);
     cluster.process(2).expect("clients are refused until", TIMEOUT);
     let guarded = etcdctl_of(&cluster, 2);
-    assert!(refusal(&guarded, "put a 1").contains("only when authentication is enabled"));
+    assert!(refusal(&guarded, &["put", "a", "1"]).contains("only when authentication is enabled"));
     // etcdctl would repeat reads until its timeout.
     for (path, body) in [
         ("kv/range", r#"{"key": "YQ==", "serializable": true}"#),

@@ -10,13 +10,7 @@ use retcd_testkit::{
     Cluster, GrpcProxy, MemberPlan, Plan, TIMEOUT, Tool, binary, http, real_etcd, skip,
 };
 
-use crate::fixture::{is_ours, put};
-
-fn refusal(etcdctl: &Tool, arguments: &[&str]) -> String {
-    let outcome = etcdctl.run(arguments);
-    assert_ne!(outcome.code, 0, "{outcome:?}");
-    String::from_utf8(outcome.stderr).unwrap()
-}
+use crate::fixture::{is_ours, put, refusal};
 
 #[tokio::test]
 async fn a_user_over_its_limit_is_refused_and_others_are_not() {
