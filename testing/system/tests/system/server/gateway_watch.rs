@@ -8,6 +8,8 @@ use retcd_testkit::wait::{equal, until_blocking};
 use retcd_testkit::{CLUSTER_TIMEOUT, Member, TIMEOUT, http, server_binary};
 use serde_json::{Value, json};
 
+use crate::fixture::anonymous_bytes;
+
 /// A persistent HTTP/1.1 connection.
 struct Client(BufReader<TcpStream>);
 
@@ -99,14 +101,6 @@ impl Watch {
     }
 }
 
-/// The memory of a member's heap and stacks.
-fn anonymous_bytes(member: &mut Member) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", member.process().id()));
-    let status = status.expect("the member runs");
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
-    kib.and_then(|kib| kib.trim().parse::<usize>().ok()).expect("the kernel reports it") * 1024
-}
-
 const VALUE_BYTES: usize = 30_000;
 const PUTS: i64 = 4000;
 /// The size of all events as JSON: far more than the socket buffers between member and client hold.
@@ -121,7 +115,7 @@ fn a_slow_watch_delays_no_other_and_loses_no_event() {
     let mut others = [Watch::open(&member, &all), Watch::open(&member, &json!({"key": "aw=="}))];
     let mut writer = Client::connect(&member);
     let put = json!({"key": "aw==", "value": "AAAA".repeat(VALUE_BYTES / 3)}).to_string();
-    let (mut before, mut after) = (0, usize::MAX);
+    let (mut before, mut after) = (0, u64::MAX);
     for revision in 2..PUTS + 2 {
         let begun = Instant::now();
         let response = writer.call("/v3/kv/put", &put);
@@ -132,14 +126,14 @@ fn a_slow_watch_delays_no_other_and_loses_no_event() {
         assert!(begun.elapsed() < TIMEOUT, "the event of revision {revision} was delayed");
         match revision {
             // During the first half, the recent history that members keep in memory for watches grows to its limit.
-            _ if revision < PUTS / 2 => before = before.max(anonymous_bytes(&mut member)),
+            _ if revision < PUTS / 2 => before = before.max(anonymous_bytes(member.process())),
             // Buffered events would stay, while a slow flush only causes a peak.
-            _ if revision > PUTS / 10 * 9 => after = after.min(anonymous_bytes(&mut member)),
+            _ if revision > PUTS / 10 * 9 => after = after.min(anonymous_bytes(member.process())),
             _ => {}
         }
     }
     assert!(
-        after < before + EVENT_BYTES / 8,
+        after < before + EVENT_BYTES as u64 / 8,
         "{after} bytes after {before}: the member buffers unread events"
     );
     let metric = |series| http::metric(&member.endpoint(), series);
@@ -165,11 +159,11 @@ fn an_idle_watch_needs_little_memory() {
         Watch::open(member, &json!({"key": format!("{number:04}")}))
     };
     // The first watches make the allocator take several huge pages of 2 MiB, which are not counted for each watch.
-    let empty = anonymous_bytes(&mut member);
+    let empty = anonymous_bytes(member.process());
     let mut watches: Vec<Watch> = (0..WATCHES).map(|number| open(&member, number)).collect();
-    let before = anonymous_bytes(&mut member);
+    let before = anonymous_bytes(member.process());
     watches.extend((WATCHES..2 * WATCHES).map(|number| open(&member, number)));
-    let each = (anonymous_bytes(&mut member).saturating_sub(before)) / WATCHES;
+    let each = (anonymous_bytes(member.process()).saturating_sub(before)) / WATCHES as u64;
     assert!(each <= 20_000, "{each} bytes for each watch");
     assert!(before > empty, "the measurement sees the watches");
     let put = json!({"key": format!("{:04}", 2 * WATCHES - 1)}).to_string();

@@ -14,6 +14,8 @@ use retcd_client::Client;
 use retcd_testkit::http::post;
 use retcd_testkit::{Member, server_binary};
 
+use crate::fixture::anonymous_bytes;
+
 const KEYS: usize = 40;
 const VALUE_BYTES: usize = 1_000_000;
 
@@ -95,24 +97,16 @@ fn assert_complete(answer: &pb::RangeResponse, round: u8) {
     }
 }
 
-/// Memory of the process that belongs to no file.
-fn memory_mb(member: &mut Member) -> usize {
-    let status =
-        std::fs::read_to_string(format!("/proc/{}/status", member.process().id())).unwrap();
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
-    kib.unwrap().trim().parse::<usize>().unwrap() / 1000
-}
-
 #[tokio::test]
 async fn clients_that_do_not_read_hold_no_list() {
     let (mut member, client) = member().await;
-    let before = memory_mb(&mut member);
+    let before = anonymous_bytes(member.process());
     let mut lists = Vec::new();
     for _ in 0..30 {
         lists.push(open_list(&member).await);
     }
     // Each of them has its answer by now: 1,200 MB in all.
-    let grown = memory_mb(&mut member).saturating_sub(before);
+    let grown = anonymous_bytes(member.process()).saturating_sub(before) / 1_024_000;
     assert!(grown < 150, "30 lists of 40 MB take {grown} MB");
     assert_complete(&read(lists.pop().unwrap()).await, 0);
     client.put(put(0, 1)).await.unwrap();

@@ -13,13 +13,14 @@ use retcd_api::etcdserverpb::{self as pb};
 use retcd_testkit::fixture::{assert_status, etcdctl_of};
 use retcd_testkit::wait::Deadline;
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, Process, http, real_etcd, server_binary,
+    CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, http, real_etcd, server_binary,
 };
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::lagging_members::SHORT_LOG;
+use crate::fixture::anonymous_bytes;
 
 const KEY_BYTES: u64 = 20;
 const KEYS_PER_TXN: u64 = 125;
@@ -55,12 +56,6 @@ async fn fill(client: &mut KvClient<Channel>, lease: i64) -> (u64, Status) {
         }
         assert!(count < 1_000_000, "no write is refused");
     }
-}
-
-fn anonymous_bytes(process: &Process) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
-    kib.unwrap().trim().parse::<u64>().unwrap() << 10
 }
 
 #[tokio::test]
