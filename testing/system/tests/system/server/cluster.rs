@@ -13,6 +13,8 @@ use retcd_testkit::{
 };
 use tempfile::TempDir;
 
+use crate::server::calls::hash_kv;
+
 const PROCFILE: &str = include_str!("../../../../../Procfile");
 const TOUR: &str = include_str!("../../../../../docs/start/local-cluster.md");
 /// etcd's log message when it accepts clients.
@@ -334,14 +336,6 @@ async fn etcd_and_our_server_form_a_cluster_with_equal_data() {
         let hash = |slot| hash_kv(&etcdctl_of(&cluster, slot));
         assert_eq!([hash(0), hash(1)], [hash(1), hash(2)]);
     }
-}
-
-/// The hash of all keys at one member. The linearizable get before it makes the member apply all earlier writes.
-fn hash_kv(tool: &Tool) -> String {
-    tool.expect(&["get", "key"]);
-    // The endpoint comes first.
-    let hashes = tool.expect(&["endpoint", "hashkv"]);
-    hashes.trim().split(", ").nth(1).expect("the line has a hash").to_owned()
 }
 
 #[test]

@@ -12,7 +12,7 @@ use retcd_api::etcdserverpb::lease_client::LeaseClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
     AlarmRequest, AlarmType, AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    LeaseRevokeRequest, LeaseTimeToLiveRequest, MoveLeaderRequest, PutRequest, RangeRequest,
+    LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
 };
 use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
 use retcd_testkit::wait::in_time;
@@ -26,6 +26,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::fixture::{is_ours, put, revision};
+use crate::server::calls::make_leader;
 use crate::server::{slow_transactions, tls_members};
 
 /// Long enough that a busy test machine causes no election.
@@ -62,21 +63,6 @@ fn with_token<T>(message: T, token: Option<&String>) -> Request<T> {
         request.metadata_mut().insert("token", token.parse().unwrap());
     }
     request
-}
-
-async fn move_leader(cluster: &mut Cluster, to: usize) {
-    cluster
-        .until("the leader has moved", async |cluster| {
-            let leader = cluster.leader().await;
-            let request = MoveLeaderRequest { target_id: cluster.id(to) };
-            leader == to
-                || MaintenanceClient::new(cluster.channel(leader))
-                    .move_leader(request)
-                    .await
-                    .is_ok()
-        })
-        .await;
-    assert_eq!(cluster.leader().await, to);
 }
 
 async fn grant(channel: Channel, id: i64, ttl_secs: u32) {
@@ -205,12 +191,12 @@ async fn a_follower_renews_at_a_leader_that_takes_one_lease_per_request() {
         let members =
             vec![MemberPlan::of(&leader.join("etcd")), MemberPlan::new(), MemberPlan::new()];
         let mut cluster = start(Plan::of(members), 50).await;
-        move_leader(&mut cluster, 0).await;
+        make_leader(&mut cluster, 0).await;
         let keepers = keep_leases(&cluster, &[1], 300, None).await;
         sleep(TTL * 2).await;
         check_kept(&keepers).await.unwrap();
         // And the other way around.
-        move_leader(&mut cluster, 1).await;
+        make_leader(&mut cluster, 1).await;
         let responses = renew(cluster.channel(0), &[1, -1]).await.unwrap();
         assert_eq!(responses, [(1, TTL_SECS.into()), (-1, 0)]);
     }
@@ -264,7 +250,7 @@ async fn an_expired_lease_is_not_reported_as_gone_before_its_revocation() {
     let healthy = timeout(Duration::from_secs(3), renew(proxy, &[257])).await;
     assert_eq!(healthy.unwrap().unwrap(), [(257, 600)]);
     // It does come back.
-    move_leader(&mut cluster, follower).await;
+    make_leader(&mut cluster, follower).await;
     assert_eq!(renew(cluster.channel(leader), &[1]).await.unwrap(), [(1, TTL_SECS.into())]);
 }
 
@@ -342,7 +328,7 @@ fn a_lock_of_the_store_on_the_thread_of_the_heartbeats_is_found() {
 /// renewal.
 async fn lease_outlives_etcd_leader(plan: Plan) -> Result<(), String> {
     let mut cluster = start(plan, 2).await;
-    move_leader(&mut cluster, 0).await;
+    make_leader(&mut cluster, 0).await;
     // A leader checks its quorum once in an election timeout, from its election on. It stays longest if it is cut off just after that.
     grant(cluster.channel(0), 1, 3).await;
     sleep(Duration::from_millis(300)).await;

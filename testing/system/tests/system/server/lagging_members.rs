@@ -5,8 +5,10 @@ use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{CompactionRequest, PutRequest};
 use retcd_testkit::fixture::etcdctl_of;
 use retcd_testkit::wait::Deadline;
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Tool, real_etcd};
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, real_etcd};
 use tokio::task::JoinSet;
+
+use crate::server::calls::{hash_kv, make_leader};
 
 /// Flags with which our members keep few log entries in memory.
 pub(crate) const SHORT_LOG: [&str; 4] =
@@ -118,21 +120,6 @@ async fn etcd_and_our_server_send_each_other_snapshots() {
     assert_eq!(etcdctl_of(&cluster, 0).expect(&["put", "through", "ours"]), "OK\n");
 }
 
-/// Moves the leadership to a member.
-async fn make_leader(cluster: &mut Cluster, slot: usize) {
-    let deadline = Deadline::after(CLUSTER_TIMEOUT);
-    let id = format!("{:x}", cluster.id(slot));
-    loop {
-        let leader = cluster.leader().await;
-        if leader == slot {
-            return;
-        }
-        deadline.check(&format!("{id} does not become leader\n{}", cluster.last_lines()));
-        // Fails if the leader has changed since.
-        etcdctl_of(cluster, leader).run(&["move-leader", &id]);
-    }
-}
-
 /// Writes `count` entries. Repeats a put that fails because the leader changes.
 async fn put_many(cluster: &Cluster, slot: usize, count: usize) {
     let mut writers = JoinSet::new();
@@ -161,11 +148,4 @@ pub(crate) async fn expect_equal(cluster: &mut Cluster) {
     let hashes: Vec<_> =
         cluster.slots().into_iter().map(|slot| hash_kv(&etcdctl_of(cluster, slot))).collect();
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
-}
-
-/// The hash of all keys at one member. The linearizable get before it makes the member apply all earlier writes.
-fn hash_kv(tool: &Tool) -> String {
-    tool.expect(&["get", "key"]);
-    let line = tool.expect(&["endpoint", "hashkv"]);
-    line.split(", ").nth(1).expect("the endpoint, the hash, and more").trim().to_owned()
 }

@@ -19,7 +19,7 @@ use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::request_op::Request;
 use retcd_api::etcdserverpb::{
     AuthenticateRequest, CompactionRequest, HashKvRequest, MemberAddRequest, MemberListRequest,
-    MoveLeaderRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use retcd_client::Put;
 use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
@@ -33,9 +33,8 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use crate::fixture::is_ours;
+use crate::server::calls::{make_leader, wait_for_key, with_timeout};
 
-/// The time limit of one call, before it is repeated.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of writes that must succeed between two steps.
 const WRITES_PER_STEP: usize = 20;
 /// The prefix of the keys that are written once each.
@@ -298,16 +297,6 @@ async fn write(shared: Arc<Shared>) -> BTreeSet<String> {
     acknowledged
 }
 
-/// Awaits the response to a call, for at most [`CALL_TIMEOUT`].
-async fn with_timeout<T>(
-    call: impl Future<Output = Result<Response<T>, Status>>,
-) -> Result<T, Status> {
-    match tokio::time::timeout(CALL_TIMEOUT, call).await {
-        Ok(response) => response.map(Response::into_inner),
-        Err(_) => Err(Status::deadline_exceeded("no response in time")),
-    }
-}
-
 /// Repeats a call until it succeeds.
 async fn retry<T, C>(what: &str, mut call: impl FnMut() -> C) -> T
 where
@@ -317,35 +306,6 @@ where
         with_timeout(call()).await.map_err(|status| format!("cannot {what}: {status}"))
     })
     .await
-}
-
-/// Waits until a learner has applied the write of a key.
-async fn wait_for_key(cluster: &Cluster, slot: usize, key: &str) {
-    let request =
-        RangeRequest { key: key.to_owned().into(), serializable: true, ..RangeRequest::default() };
-    until(CLUSTER_TIMEOUT, async || {
-        let response =
-            with_timeout(KvClient::new(cluster.channel(slot)).range(request.clone())).await;
-        let state = format!("member {slot} does not receive {key}: {response:?}");
-        ensure(response.is_ok_and(|response| response.count == 1), &state)
-    })
-    .await;
-}
-
-/// Moves the leadership to a member. Tries again if the leader changes meanwhile.
-async fn make_leader(cluster: &mut Cluster, slot: usize) {
-    let deadline = Deadline::after(CLUSTER_TIMEOUT);
-    loop {
-        let leader = cluster.leader().await;
-        if leader == slot {
-            return;
-        }
-        let request = MoveLeaderRequest { target_id: cluster.id(slot) };
-        let moved =
-            with_timeout(MaintenanceClient::new(cluster.channel(leader)).move_leader(request))
-                .await;
-        deadline.check(&format!("member {slot} does not lead: {moved:?}"));
-    }
 }
 
 /// Compacts the older half of the history.

@@ -7,6 +7,7 @@ mod auth;
 mod auth_file;
 mod backups;
 mod bad_input;
+mod calls;
 mod cluster;
 mod consistent_lists;
 mod console_redirect;

@@ -9,16 +9,17 @@ use std::sync::Arc;
 
 use prost::Message;
 use retcd_api::etcdserverpb::kv_client::KvClient;
-use retcd_api::etcdserverpb::{InternalRaftRequest, Metadata, PutRequest, RangeRequest};
+use retcd_api::etcdserverpb::{InternalRaftRequest, Metadata, PutRequest};
 use retcd_api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal;
-use retcd_testkit::wait::{ensure, until};
+use retcd_testkit::wait::until;
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, go_program};
 
 use crate::fixture::stdout_of;
+use crate::server::calls::wait_for_key;
 
 /// Entries between two snapshots.
 const SNAPSHOT_COUNT: u64 = 20;
@@ -105,21 +106,6 @@ async fn put_some(cluster: &mut Cluster, name: &str, done: &mut Puts) {
         .await;
         done.insert((key, value));
     }
-}
-
-/// Waits until a member has applied the write of a key, and so has all earlier entries in its log.
-async fn wait_for_key(cluster: &Cluster, slot: usize, key: &str) {
-    let mut kv = KvClient::new(cluster.channel(slot));
-    until(CLUSTER_TIMEOUT, async || {
-        let request = RangeRequest {
-            key: key.to_owned().into(),
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        let has_key = kv.range(request).await.is_ok_and(|answer| answer.get_ref().count == 1);
-        ensure(has_key, &format!("member {slot} does not receive {key}"))
-    })
-    .await;
 }
 
 /// The contents of a data directory.
