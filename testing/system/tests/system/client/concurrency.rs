@@ -15,12 +15,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::client::fixture::{
-    TIMEOUT, client, client_of, in_time, member, test_each_server, until_count,
+    TIMEOUT, client, client_of, in_time, member, session, test_each_server, until_count,
 };
-
-async fn session(client: &Client) -> Session {
-    Session::start(client).await.unwrap()
-}
 
 async fn under(client: &Client, prefix: &str) -> RangeResponse {
     let request = RangeRequest {

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::process::Command;
 use std::time::Duration;
 
+use retcd_client::concurrency::Session;
 use retcd_client::{Client, Get};
 use retcd_testkit::Member;
 use retcd_testkit::wait::{equal, until, within};
@@ -106,4 +107,8 @@ pub(crate) fn block_on(workers: Option<usize>, test: Pin<Box<dyn Future<Output =
         None => Builder::new_current_thread().enable_all().build(),
     };
     runtime.unwrap().block_on(test);
+}
+
+pub(crate) async fn session(client: &Client) -> Session {
+    Session::start(client).await.unwrap()
 }

@@ -4,15 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use retcd_api::error::RpcError;
-use retcd_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchResponse};
+use retcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 use retcd_client::{CachedMirror, Error, Watch, Watcher};
 use retcd_testkit::{Port, Relay};
 
 use crate::client::fixture::{TIMEOUT, client_of, in_time, member, test_each_server};
-
-fn put(key: &'static str, value: &'static str) -> PutRequest {
-    PutRequest { key: key.into(), value: value.into(), ..Default::default() }
-}
+use crate::fixture::put;
 
 /// The values of the next events, until there are `count`.
 async fn values(watcher: &mut Watcher, count: usize) -> Vec<String> {

@@ -11,16 +11,12 @@ use retcd_client::concurrency::{
     transact,
 };
 use retcd_client::naming::{Endpoint, Endpoints};
-use retcd_client::{
-    Client, Compact, Delete, Get, Leasing, Mirror, Put, Txn, Watch, key, keys_with_prefix,
-};
+use retcd_client::{Compact, Delete, Get, Leasing, Mirror, Put, Txn, Watch, key, keys_with_prefix};
 use tokio::task::JoinSet;
 
-use crate::client::fixture::{client, in_time, member, test_each_server, until_count, value};
-
-async fn session(client: &Client) -> Session {
-    Session::start(client).await.unwrap()
-}
+use crate::client::fixture::{
+    client, in_time, member, session, test_each_server, until_count, value,
+};
 
 test_each_server!(multi_thread writers_exclude_everybody_and_readers_only_writers);
 async fn writers_exclude_everybody_and_readers_only_writers(server: &Path) {

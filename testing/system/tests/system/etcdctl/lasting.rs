@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Child;
 
+use retcd_testkit::fixture::enable_auth_with;
 use retcd_testkit::wait::{ensure, until_blocking};
 use retcd_testkit::{Member, TIMEOUT, Tool, binary, server_binary};
 
@@ -12,13 +13,7 @@ fn start() -> (Member, Tool) {
     // Logins are quick.
     let member = Member::start(&server_binary(), &[]);
     let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
-    for args in [
-        &["user", "add", "root:secret"][..],
-        &["user", "grant-role", "root", "root"],
-        &["auth", "enable"],
-    ] {
-        tool.expect(args);
-    }
+    enable_auth_with(&tool, &["user add root:secret", "user grant-role root root"]);
     (member, tool.with_env("ETCDCTL_USER", "root:secret"))
 }
 

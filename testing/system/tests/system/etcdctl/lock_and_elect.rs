@@ -1,13 +1,9 @@
 //! `lock` and `elect`, with several processes.
 
 use retcd_testkit::fixture::until_keys;
-use retcd_testkit::{Member, Process, TIMEOUT, Tool, binary, server_binary};
+use retcd_testkit::{Process, TIMEOUT};
 
-fn start() -> (Member, Tool) {
-    let member = Member::start(&server_binary(), &[]);
-    let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
-    (member, tool)
-}
+use crate::etcdctl::kv::start;
 
 fn interrupt(process: &mut Process) -> Option<i32> {
     process.terminate();
@@ -16,7 +12,7 @@ fn interrupt(process: &mut Process) -> Option<i32> {
 
 #[test]
 fn a_lock_has_one_holder_and_goes_to_the_next() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let mut first = tool.spawn(&["lock", "door"]);
     first.expect("door/", TIMEOUT);
     let mut second = tool.spawn(&["lock", "door", "--ttl", "5"]);
@@ -31,7 +27,7 @@ fn a_lock_has_one_holder_and_goes_to_the_next() {
 
 #[test]
 fn a_killed_holder_frees_the_lock_with_its_lease() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let mut first = tool.spawn(&["lock", "door", "--ttl", "1"]);
     first.expect("door/", TIMEOUT);
     first.kill();
@@ -42,7 +38,7 @@ fn a_killed_holder_frees_the_lock_with_its_lease() {
 
 #[test]
 fn an_interrupted_waiter_leaves_the_queue() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let mut first = tool.spawn(&["lock", "door"]);
     first.expect("door/", TIMEOUT);
     let mut second = tool.spawn(&["lock", "door"]);
@@ -54,7 +50,7 @@ fn an_interrupted_waiter_leaves_the_queue() {
 
 #[test]
 fn a_lost_lease_ends_the_holder_and_the_waiter() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let lease_of = |line: &str| line.trim().rsplit('/').next().unwrap().to_owned();
     let mut first = tool.spawn(&["lock", "door", "--ttl", "3"]);
     let first_lease = lease_of(&first.expect("door/", TIMEOUT));
@@ -73,7 +69,7 @@ fn a_lost_lease_ends_the_holder_and_the_waiter() {
 
 #[test]
 fn commands_run_under_the_lock_and_their_exit_code_counts() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let run = |script: &str| tool.run(&["lock", "door", "--", "sh", "-c", script]);
     let outcome = run("echo $ETCD_LOCK_KEY at $ETCD_LOCK_REV; exit 7");
     assert_eq!(outcome.code, 7);
@@ -91,7 +87,7 @@ fn commands_run_under_the_lock_and_their_exit_code_counts() {
 
 #[test]
 fn elect_shows_each_leader() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let mut listener = tool.spawn(&["elect", "--listen", "crown"]);
     let mut first = tool.spawn(&["elect", "crown", "anna"]);
     first.expect("anna", TIMEOUT);
@@ -107,7 +103,7 @@ fn elect_shows_each_leader() {
 
 #[test]
 fn invalid_arguments_are_refused() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let cases: [(&[&str], &str); 4] = [
         (&["lock"], "lock takes a lock name argument and an optional command to execute"),
         (&["elect", "crown"], "no proposal argument but -l not set"),

@@ -5,16 +5,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use retcd_testkit::wait::{equal, until_blocking};
-use retcd_testkit::{Member, Port, Tool, binary, server_binary};
+use retcd_testkit::{Port, Tool};
+
+use crate::etcdctl::kv::start;
 
 /// Machines for tests are busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn start() -> (Member, Tool) {
-    let member = Member::start(&server_binary(), &[]);
-    let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
-    (member, tool)
-}
 
 /// Waits until the keys are these.
 #[track_caller]
@@ -24,7 +20,7 @@ fn until_keys_are(tool: &Tool, expected: &str) {
 
 #[test]
 fn a_mirror_copies_keys_and_follows_changes() {
-    let ((_source, from), (destination, to)) = (start(), start());
+    let ((_source, from), (destination, to)) = (start(&[]), start(&[]));
     for key in ["a/1", "a/2", "b/1"] {
         from.expect(&["put", key, "old"]);
     }
@@ -59,7 +55,7 @@ fn a_mirror_copies_keys_and_follows_changes() {
 
 #[test]
 fn invalid_arguments_of_make_mirror_are_refused() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let unused = Port::reserve();
     let destination = unused.address();
     let cases: [(&[&str], i32, &str); 3] = [
@@ -84,7 +80,7 @@ fn invalid_arguments_of_make_mirror_are_refused() {
 
 #[test]
 fn check_perf_reports_and_deletes_its_keys() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let args = ["check", "perf", "--duration", "1s", "--auto-compact"];
     let mut check = tool.spawn(&args);
     let status = check.wait(TIMEOUT);
@@ -103,7 +99,7 @@ fn check_perf_reports_and_deletes_its_keys() {
 
 #[test]
 fn checks_refuse_prefixes_that_are_in_use() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     tool.expect(&["put", "mine/key", "dear"]);
     let run = |args: &[&str]| {
         let outcome = tool.run(args);
@@ -122,7 +118,7 @@ fn checks_refuse_prefixes_that_are_in_use() {
 
 #[test]
 fn check_datascale_measures_memory() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     let mut check = tool.spawn(&["check", "datascale"]);
     let status = check.wait(Duration::from_secs(300));
     let text = String::from_utf8(check.stdout()).unwrap();
@@ -141,7 +137,7 @@ fn check_datascale_measures_memory() {
 
 #[test]
 fn top_prints_frames_into_a_pipe() {
-    let (_member, tool) = start();
+    let (_member, tool) = start(&[]);
     tool.expect(&["put", "/fruit/apple", "red"]);
     let frames = tool.expect(&["top", "--count", "2", "--interval", "100ms"]);
     assert!(!frames.contains('\x1b'), "{frames:?}");
@@ -161,7 +157,7 @@ fn top_prints_frames_into_a_pipe() {
 
 #[test]
 fn a_saved_snapshot_is_complete() {
-    let (member, tool) = start();
+    let (member, tool) = start(&[]);
     tool.expect(&["put", "k", &"v".repeat(100_000)]);
     let dir = member.data_dir();
     let file = dir.parent().unwrap().join("backup.db");
@@ -177,7 +173,7 @@ fn a_saved_snapshot_is_complete() {
 
 #[test]
 fn a_snapshot_goes_into_a_pipe() {
-    let (member, tool) = start();
+    let (member, tool) = start(&[]);
     tool.expect(&["put", "k", "v"]);
     let by_stdout = tool.run(&["snapshot", "save", "/dev/stdout"]);
     assert_eq!(by_stdout.code, 0);

@@ -1,15 +1,11 @@
 //! `history --restore` keeps every byte, also on the way from another cluster.
 
-use retcd_testkit::{Member, Tool, binary, server_binary};
+use retcd_testkit::Tool;
+
+use crate::etcdctl::kv::start;
 
 /// What shells, lines and strings of C lose.
 const VALUES: [&[u8]; 5] = [b"\0", b"a\n\n", b"\n", b"\xff\0 b\r\n", b"plain"];
-
-fn start() -> (Member, Tool) {
-    let member = Member::start(&server_binary(), &[]);
-    let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
-    (member, tool)
-}
 
 fn put(tool: &Tool, value: &[u8]) {
     let outcome = tool.run_with_input(&["put", "key"], value);
@@ -25,7 +21,7 @@ fn value(tool: &Tool) -> Vec<u8> {
 
 #[test]
 fn values_come_back_byte_for_byte() {
-    let ((_here, tool), (other, there)) = (start(), start());
+    let ((_here, tool), (other, there)) = (start(&[]), start(&[]));
     let endpoint = format!("http://{}", other.endpoint());
     for expected in VALUES {
         put(&there, expected);
@@ -48,7 +44,7 @@ fn values_come_back_byte_for_byte() {
 
 #[test]
 fn the_version_that_a_compaction_has_kept_is_restored() {
-    let ((_here, tool), (other, there)) = (start(), start());
+    let ((_here, tool), (other, there)) = (start(&[]), start(&[]));
     let from = format!("--restore-from=http://{}", other.endpoint());
     // Revisions 2 to 5, and the deletion at 6.
     for (key, value) in [("key", "compacted"), ("key", "kept"), ("a", "1"), ("b", "1")] {

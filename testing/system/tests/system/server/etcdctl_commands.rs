@@ -33,9 +33,8 @@ fn run_commands(etcdctl: &Path) {
 /// The current revision, from the header of a response.
 fn current_revision(tool: &Tool) -> i64 {
     let json = tool.expect(&["get", "-w", "json", "nokey"]);
-    let (_, rest) = json.split_once("\"revision\":").expect("the header has a revision");
-    let digits = rest.split(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
-    digits.parse().expect("a revision is a number")
+    let response: serde_json::Value = serde_json::from_str(&json).unwrap();
+    response["header"]["revision"].as_i64().expect("the header has a revision")
 }
 
 fn keys_and_revisions(tool: &Tool) {

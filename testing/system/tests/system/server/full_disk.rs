@@ -7,6 +7,7 @@ use std::time::Duration;
 use retcd_api::error::Code;
 use retcd_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use retcd_client::{Client, Error};
+use retcd_testkit::fixture::client;
 use retcd_testkit::wait::{equal, until};
 use retcd_testkit::{Member, TIMEOUT, server_binary, small_disk};
 
@@ -18,7 +19,7 @@ fn puts_are_refused_and_come_back_with_the_room() {
     small_disk(160, |dir| {
         run(async {
             let mut member = Member::start(&server, &[]);
-            let client = client(&member);
+            let client = client(&member.endpoint());
             for key in 0..5 {
                 put(&client, &format!("before/{key}"), VALUE_BYTES).await.unwrap();
             }
@@ -55,7 +56,7 @@ fn a_log_that_is_completely_full_goes_on_when_there_is_room() {
     small_disk(120, |dir| {
         run(async {
             let mut member = Member::start(&server, &[]);
-            let client = client(&member);
+            let client = client(&member.endpoint());
             put(&client, "key", 10).await.unwrap();
             let filler = fill(dir);
             // They take no room in the database, but each its megabyte in the log. The first one without room waits for
@@ -84,7 +85,7 @@ fn a_defragmentation_without_room_is_refused() {
         run(async {
             let flag = "--bootstrap-defrag-threshold-megabytes=0";
             let mut member = Member::start(&server, &[flag]);
-            let client = client(&member);
+            let client = client(&member.endpoint());
             for key in 0..20 {
                 put(&client, &format!("key/{key}"), VALUE_BYTES).await.unwrap();
             }
@@ -107,10 +108,6 @@ fn a_defragmentation_without_room_is_refused() {
 
 fn run(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
-}
-
-fn client(member: &Member) -> Client {
-    Client::builder([member.endpoint()]).build().unwrap().with_timeout(TIMEOUT)
 }
 
 async fn put(client: &Client, key: &str, bytes: usize) -> Result<(), Error> {

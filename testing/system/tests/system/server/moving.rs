@@ -9,6 +9,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use retcd_testkit::fixture::etcdctl_of;
 use retcd_testkit::{
     Cluster, MemberPlan, Plan, Process, TIMEOUT, Tool, binary, older_etcd, real_etcd, server_binary,
 };
@@ -27,7 +28,7 @@ async fn data_of_etcd_3_7_migrates_to_our_server_and_back() {
 
 async fn migrate_and_export(etcd: &Path, minor: &str) {
     let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(etcd)])).await;
-    let tool = tool(&cluster, 0);
+    let tool = etcdctl_of(&cluster, 0);
     fill(&tool);
     let before = state(&tool);
     cluster.kill(0);
@@ -65,7 +66,7 @@ async fn data_without_snap_files_is_enough() {
     let Some(etcd) = real_etcd().map(|dir| dir.join("etcd")) else { return };
     let member = MemberPlan::of(&etcd).with_args(&["--snapshot-count=10"]);
     let mut cluster = Cluster::start(Plan::of(vec![member])).await;
-    let tool = tool(&cluster, 0);
+    let tool = etcdctl_of(&cluster, 0);
     fill(&tool);
     let before = state(&tool);
     cluster.stop(0).await;
@@ -81,10 +82,6 @@ async fn data_without_snap_files_is_enough() {
     cluster.start_again_as(0, &server_binary());
     cluster.serving(0).await;
     assert_eq!(state(&tool), before);
-}
-
-fn tool(cluster: &Cluster, slot: usize) -> Tool {
-    Tool::new(&binary("etcdctl"), &cluster.endpoint(slot))
 }
 
 /// Writes keys with a history and a lease, and compacts.

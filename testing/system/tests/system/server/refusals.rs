@@ -10,6 +10,7 @@ use retcd_testkit::fixture::assert_refused;
 use retcd_testkit::{Member, server_binary};
 use tonic::transport::Endpoint;
 
+use crate::fixture::put;
 use crate::server::verbatim;
 
 struct Fixture {
@@ -38,10 +39,6 @@ impl Fixture {
         assert_eq!(range.header.expect("every response has a header").revision, 2);
         assert_eq!(range.kvs[0].value, "value");
     }
-}
-
-fn put(key: &'static str, value: &'static str) -> PutRequest {
-    PutRequest { key: key.into(), value: value.into(), ..Default::default() }
 }
 
 fn range(revision: i64) -> RangeRequest {

@@ -7,10 +7,9 @@ use retcd_api::etcdserverpb::lease_client::LeaseClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{AlarmRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest};
 use retcd_client::Client;
+use retcd_testkit::fixture::client_of;
 use retcd_testkit::wait::{Deadline, in_time, within};
-use retcd_testkit::{
-    Cluster, HangingDisk, LeaseKeeper, MemberPlan, Plan, TIMEOUT, hanging_disk, skip,
-};
+use retcd_testkit::{Cluster, HangingDisk, LeaseKeeper, MemberPlan, Plan, hanging_disk, skip};
 
 use crate::fixture::is_ours;
 
@@ -117,7 +116,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_forwards_renewals() {
             let keeper = LeaseKeeper::start(cluster.channel(0), 5, None);
             keeper.grant(1..2).await;
             let _hang = disk.hang();
-            client(&cluster, 1).put(put(0)).await.unwrap();
+            client_of(&cluster, 1).put(put(0)).await.unwrap();
             cluster
                 .until("the former leader knows its successor", async |cluster| {
                     let former = cluster.id(0);
@@ -156,7 +155,7 @@ pub(crate) fn answers_while_its_disk_hangs(leader: usize, environment: &[(&str, 
         let plan = three_members(&disk).with_args(&["--election-timeout", "5000"]);
         let test = async {
             let mut cluster = start_with_leader(plan.with_environment(environment), leader).await;
-            let client = client(&cluster, 0);
+            let client = client_of(&cluster, 0);
             // A member offloads no write before its 16th sync.
             for _ in 0..20 {
                 client.put(put(0)).await.unwrap();
@@ -193,13 +192,9 @@ fn three_members(disk: &HangingDisk<'_>) -> Plan {
 async fn start_with_leader(plan: Plan, leader: usize) -> Cluster {
     let mut cluster = Cluster::start(plan).await;
     let first = cluster.leader().await;
-    client(&cluster, first).move_leader(cluster.id(leader)).await.unwrap();
+    client_of(&cluster, first).move_leader(cluster.id(leader)).await.unwrap();
     assert_eq!(cluster.leader().await, leader);
     cluster
-}
-
-fn client(cluster: &Cluster, slot: usize) -> Client {
-    Client::builder([cluster.endpoint(slot)]).build().unwrap().with_timeout(TIMEOUT)
 }
 
 fn put(number: usize) -> PutRequest {
