@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use retcd_api::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, RangeResponse};
+use retcd_api::etcdserverpb::{CompactionRequest, PutRequest, RangeResponse};
 use retcd_client::concurrency::{Election, Error, Isolation, Mutex, Session, Stm, transact};
-use retcd_client::{Client, Delete, Txn, prefix_end};
+use retcd_client::{Client, Delete, Get, Put, Txn};
 use retcd_testkit::{Relay, RelayMode};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -19,17 +19,11 @@ use crate::client::fixture::{
 };
 
 async fn under(client: &Client, prefix: &str) -> RangeResponse {
-    let request = RangeRequest {
-        key: Bytes::copy_from_slice(prefix.as_bytes()),
-        range_end: prefix_end(prefix.as_bytes()).into(),
-        ..Default::default()
-    };
-    client.range(request).await.unwrap()
+    client.range(Get::prefix(prefix)).await.unwrap()
 }
 
 async fn put(client: &Client, key: &'static str, value: &'static str) -> i64 {
-    let put = PutRequest { key: key.into(), value: value.into(), ..Default::default() };
-    client.put(put).await.unwrap().header.unwrap().revision
+    client.put(Put::new(key, value)).await.unwrap().header.unwrap().revision
 }
 
 test_each_server!(a_session_lives_until_it_is_closed);

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use retcd_api::etcdserverpb::{CompactionRequest, PutRequest, SnapshotRequest, StatusRequest};
+use retcd_api::etcdserverpb::{CompactionRequest, SnapshotRequest, StatusRequest};
 use retcd_client::naming::{
     Endpoint, Endpoints, Error, Policy, Resolver, ServiceChannel, Update, resolve, resolve_with,
 };
-use retcd_client::{Client, Tls};
+use retcd_client::{Client, Put, Tls};
 use retcd_testkit::{Authority, Member, Port, Relay, RelayMode, server_binary};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -30,8 +30,7 @@ fn deleted(key: &str) -> Update {
 }
 
 async fn put(client: &Client, key: &'static str, value: &'static str) {
-    let put = PutRequest { key: key.into(), value: value.into(), ..Default::default() };
-    client.put(put).await.unwrap();
+    client.put(Put::new(key, value)).await.unwrap();
 }
 
 /// Waits until the channel knows `count` endpoints.

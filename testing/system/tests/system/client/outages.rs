@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
-use retcd_client::{CachedMirror, Error, Watch, Watcher};
+use retcd_client::{CachedMirror, Error, Get, Watch, Watcher};
 use retcd_testkit::{Port, Relay};
 
 use crate::client::fixture::{TIMEOUT, client_of, in_time, member, test_each_server};
@@ -31,8 +31,7 @@ async fn dead_endpoints_do_not_matter_while_one_lives(server: &Path) {
     for _ in 0..4 {
         client.put(put("key", "value")).await.unwrap();
     }
-    let reply =
-        client.range(RangeRequest { key: "key".into(), ..Default::default() }).await.unwrap();
+    let reply = client.range(Get::key("key")).await.unwrap();
     assert_eq!(reply.kvs[0].version, 4, "each write was done once");
 }
 
@@ -68,8 +67,7 @@ async fn reads_wait_for_a_member_to_come_back(server: &Path) {
     let client = client_of(&[member.endpoint()]);
     client.put(put("key", "value")).await.unwrap();
     member.crash_and_restart();
-    let reply =
-        client.range(RangeRequest { key: "key".into(), ..Default::default() }).await.unwrap();
+    let reply = client.range(Get::key("key")).await.unwrap();
     assert_eq!(reply.count, 1);
 }
 
@@ -89,7 +87,7 @@ async fn a_member_that_hangs_costs_the_deadline(server: &Path) {
     };
     assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error:?}");
     member.process().resume();
-    client.range(RangeRequest { key: "key".into(), ..Default::default() }).await.unwrap();
+    client.range(Get::key("key")).await.unwrap();
 }
 
 test_each_server!(watches_survive_a_restart_without_loss_or_repetition);

@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use retcd_api::etcdserverpb::MoveLeaderRequest;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use retcd_api::etcdserverpb::{MoveLeaderRequest, PutRequest};
-use retcd_client::{Client, Get};
+use retcd_client::{Client, Get, Put};
 use retcd_testkit::{
     BucketFaults, BucketServer, Cluster, Member, Plan, Relay, RelayMode, binary, server_binary,
 };
@@ -230,12 +230,7 @@ async fn write(endpoint: String, name: u64, stopped: Arc<AtomicBool>) -> Vec<Wri
             0 => format!("{name}/again/{unanswered}"),
             _ => format!("{name}/{number}"),
         };
-        let put = PutRequest {
-            key: key.clone().into(),
-            value: value(number).into(),
-            ..Default::default()
-        };
-        if client.put(put).await.is_ok() {
+        if client.put(Put::new(&key, value(number))).await.is_ok() {
             writes.push(Write { key, number, acknowledged: Instant::now() });
         } else {
             unanswered += 1;

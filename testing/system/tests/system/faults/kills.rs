@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
-use retcd_client::{Client, Txn, prefix_range};
+use retcd_api::etcdserverpb::RangeRequest;
+use retcd_client::{Client, Get, Put, Txn};
 use retcd_testkit::wait::Deadline;
 use retcd_testkit::{CLUSTER_TIMEOUT, Member, server_binary};
 use tokio::task::JoinSet;
@@ -48,11 +48,7 @@ async fn write(
         known.sent += 1;
         let number = known.sent;
         let value = number.to_string();
-        let put = |key: String| PutRequest {
-            key: key.into(),
-            value: value.clone().into(),
-            ..Default::default()
-        };
+        let put = |key: String| Put::new(key, &value);
         let txn = Txn::new()
             .put(put(format!("last/{writer}")))
             .put(put(format!("all/{writer}/{number:09}")));
@@ -85,9 +81,7 @@ async fn check(client: &Client, writer: usize, known: &Acknowledged) {
         assert_eq!(kv.mod_revision, revision, "writer {writer}: revision of {number}");
     }
 
-    let (key, range_end) = prefix_range(format!("all/{writer}/").into_bytes());
-    let request =
-        RangeRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
+    let request = Get::prefix(format!("all/{writer}/"));
     let all = client.range(request).await.expect("the member serves");
     let mut kvs = all.kvs.iter().peekable();
     for (number, revision) in (1..).zip(&known.revisions) {

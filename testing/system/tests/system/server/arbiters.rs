@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
+use retcd_api::etcdserverpb::PutRequest;
+use retcd_client::Get;
 use retcd_testkit::fixture::{client_of, etcdctl_of};
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, Server, TIMEOUT, binary, http,
@@ -32,9 +33,7 @@ async fn lose_the_member_that_is_ahead(cluster: &mut Cluster, megabytes: i64) {
 }
 
 async fn count_keys(cluster: &Cluster, slot: usize) -> i64 {
-    let (key, range_end) = ("k".into(), "l".into());
-    let all = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
-    client_of(cluster, slot).range(all).await.unwrap().count
+    client_of(cluster, slot).range(Get::prefix("k").count_only()).await.unwrap().count
 }
 
 fn size(path: &Path) -> u64 {

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use retcd_api::etcdserverpb::{HashRequest, PutRequest, RangeRequest};
+use retcd_api::etcdserverpb::{HashRequest, PutRequest};
 use retcd_checkers::Rng;
-use retcd_client::Client;
+use retcd_client::{Client, Get, Put};
 use retcd_testkit::fixture::etcdctl_of;
 use retcd_testkit::wait::Deadline;
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, skip};
@@ -39,12 +39,7 @@ impl Setup {
         cluster.kill(lagging);
         let client = Client::builder([cluster.endpoint(leader)]).build().unwrap();
         for number in 0..PUTS {
-            let put = PutRequest {
-                key: number.to_string().into(),
-                value: value(number).into(),
-                ..Default::default()
-            };
-            client.put(put).await.unwrap();
+            client.put(Put::new(number.to_string(), value(number))).await.unwrap();
         }
         Some(Setup { cluster, leader, follower, lagging })
     }
@@ -116,8 +111,7 @@ async fn a_compressed_database_comes_from_a_follower_as_it_is() {
 
     test.cluster.restart(test.lagging).await;
     let client = Client::builder([test.cluster.endpoint(test.lagging)]).build().unwrap();
-    let found =
-        client.range(RangeRequest { key: "90".into(), ..Default::default() }).await.unwrap();
+    let found = client.range(Get::key("90")).await.unwrap();
     assert!(found.kvs[0].value == text(90));
 }
 

@@ -9,6 +9,7 @@ use retcd_api::etcdserverpb::auth_client::AuthClient;
 use retcd_api::etcdserverpb::cluster_client::ClusterClient;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{self as pb};
+use retcd_client::{Get, Put};
 use retcd_testkit::wait::Deadline;
 use retcd_testkit::{
     Authority, CLUSTER_TIMEOUT, Member, Port, Process, ServerFlags, name_server, real_etcd,
@@ -104,9 +105,7 @@ async fn expect_cluster(members: &mut [NewMember]) {
 }
 
 async fn put(channel: &Channel, key: &str, value: &str) -> bool {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
-    let request = pb::PutRequest { key, value, ..pb::PutRequest::default() };
-    KvClient::new(channel.clone()).put(request).await.is_ok()
+    KvClient::new(channel.clone()).put(pb::PutRequest::from(Put::new(key, value))).await.is_ok()
 }
 
 /// A discovery service: a cluster of one member that stores which members have registered.
@@ -156,12 +155,8 @@ impl Registry {
 
     /// The number of members that have registered with this discovery token.
     async fn registered(&self, token: &str) -> usize {
-        let prefix = format!("/_etcd/registry/{token}/members");
-        let request = pb::RangeRequest {
-            key: format!("{prefix}/").into(),
-            range_end: format!("{prefix}0").into(),
-            ..pb::RangeRequest::default()
-        };
+        let members = Get::prefix(format!("/_etcd/registry/{token}/members/"));
+        let request = pb::RangeRequest::from(members);
         KvClient::new(self.channel.clone()).range(request).await.unwrap().into_inner().kvs.len()
     }
 

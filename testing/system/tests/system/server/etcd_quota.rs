@@ -3,6 +3,7 @@
 use retcd_api::etcdserverpb::PutRequest;
 use retcd_testkit::fixture::{client_of, etcdctl_of};
 
+use retcd_client::Put;
 use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, Process, Server, TIMEOUT, http, real_etcd,
@@ -15,8 +16,7 @@ const CONDITION: &str = r#"retcd_member_condition{code="QUOTA_EXCEEDED",severity
 async fn fill(cluster: &Cluster, slot: usize, count: usize, bytes: usize) {
     let client = client_of(cluster, slot);
     for number in 0..count {
-        let (key, value) = (format!("big/{number}").into(), vec![b'x'; bytes].into());
-        client.put(PutRequest { key, value, ..Default::default() }).await.unwrap();
+        client.put(Put::new(format!("big/{number}"), vec![b'x'; bytes])).await.unwrap();
     }
 }
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use retcd_api::error::Code;
-use retcd_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
-use retcd_client::{Client, Error};
+use retcd_api::etcdserverpb::CompactionRequest;
+use retcd_client::{Client, Delete, Error, Get, Put};
 use retcd_testkit::fixture::client;
 use retcd_testkit::wait::{equal, until};
 use retcd_testkit::{Member, TIMEOUT, server_binary, small_disk};
@@ -111,24 +111,15 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 async fn put(client: &Client, key: &str, bytes: usize) -> Result<(), Error> {
-    let (key, value) = (key.to_owned().into(), vec![7; bytes].into());
-    client.put(PutRequest { key, value, ..Default::default() }).await.map(drop)
+    client.put(Put::new(key, vec![7_u8; bytes])).await.map(drop)
 }
 
 async fn delete(client: &Client, key: String) -> Result<i64, Error> {
-    let request = DeleteRangeRequest { key: key.into(), ..Default::default() };
-    Ok(client.delete_range(request).await?.deleted)
+    Ok(client.delete_range(Delete::key(key)).await?.deleted)
 }
 
 async fn count(client: &Client, prefix: &str) -> i64 {
-    let (key, range_end) = retcd_client::prefix_range(prefix.as_bytes().to_vec());
-    let request = retcd_api::etcdserverpb::RangeRequest {
-        key: key.into(),
-        range_end: range_end.into(),
-        count_only: true,
-        ..Default::default()
-    };
-    client.range(request).await.unwrap().count
+    client.range(Get::prefix(prefix).count_only()).await.unwrap().count
 }
 
 /// Waits until a put is accepted again.

@@ -2,7 +2,8 @@
 
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use retcd_api::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
+use retcd_api::etcdserverpb::{AlarmRequest, AlarmType};
+use retcd_client::Get;
 use retcd_testkit::fixture::{client_of, etcdctl_of};
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Server, TIMEOUT, http, server_binary,
@@ -13,8 +14,7 @@ use crate::fixture::put;
 const QUICK: &[&str] = &["--heartbeat-interval=50", "--election-timeout=500"];
 
 async fn has_key(cluster: &Cluster, slot: usize) -> bool {
-    let read = RangeRequest { key: "key".into(), ..RangeRequest::default() };
-    client_of(cluster, slot).range(read).await.unwrap().count == 1
+    client_of(cluster, slot).range(Get::key("key")).await.unwrap().count == 1
 }
 
 /// The names of the voters, sorted.

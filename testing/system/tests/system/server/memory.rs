@@ -10,6 +10,7 @@ use retcd_api::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
 use retcd_api::etcdserverpb::watch_client::WatchClient;
 use retcd_api::etcdserverpb::watch_request::RequestUnion::CreateRequest;
 use retcd_api::etcdserverpb::{self as pb};
+use retcd_client::Get;
 use retcd_testkit::fixture::{assert_status, etcdctl_of};
 use retcd_testkit::wait::Deadline;
 use retcd_testkit::{
@@ -138,12 +139,7 @@ async fn a_member_without_memory_for_two_indexes_installs_a_snapshot() {
     cluster.links().heal();
     cluster.process(lagging).expect("applied snapshot", CLUSTER_TIMEOUT);
     cluster.serving(lagging).await;
-    let all = pb::RangeRequest {
-        key: key(0),
-        range_end: key(600),
-        count_only: true,
-        ..Default::default()
-    };
+    let all = pb::RangeRequest::from(Get::range(key(0), key(600)).count_only());
     let response = KvClient::new(cluster.channel(lagging)).range(all).await.unwrap();
     assert_eq!(response.into_inner().count, 600);
 }

@@ -16,12 +16,11 @@ use retcd_api::etcdserverpb::auth_client::AuthClient;
 use retcd_api::etcdserverpb::cluster_client::ClusterClient;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use retcd_api::etcdserverpb::request_op::Request;
 use retcd_api::etcdserverpb::{
     AuthenticateRequest, CompactionRequest, HashKvRequest, MemberAddRequest, MemberListRequest,
-    PutRequest, RangeRequest, RequestOp, TxnRequest,
+    PutRequest, RangeRequest,
 };
-use retcd_client::Put;
+use retcd_client::{Put, Txn};
 use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
 use retcd_testkit::wait::{Deadline, ensure, until};
 use retcd_testkit::{
@@ -273,15 +272,8 @@ async fn write(shared: Arc<Shared>) -> BTreeSet<String> {
         }
         // A new key, and one that is overwritten, so that there is a history to compact.
         let key = format!("{PREFIX}{number}");
-        let put = |key: &str| PutRequest {
-            key: key.to_owned().into(),
-            value: format!("value {number}").into(),
-            ..PutRequest::default()
-        };
-        let success = [put(&key), put("shared")];
-        let success =
-            success.map(|put| RequestOp { request: Some(Request::RequestPut(put)) }).to_vec();
-        let request = TxnRequest { success, ..TxnRequest::default() };
+        let put = |key: &str| Put::new(key, format!("value {number}"));
+        let request = Txn::new().put(put(&key)).put(put("shared")).into_request();
         match with_timeout(KvClient::new(shared.target(target)).txn(request)).await {
             Ok(_) => {
                 shared.last_key.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&key);

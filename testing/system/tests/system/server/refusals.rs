@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-use retcd_client::{Client, Txn};
+use retcd_client::{Client, Get, Txn};
 use retcd_testkit::fixture::assert_refused;
 use retcd_testkit::{Member, server_binary};
 use tonic::transport::Endpoint;
@@ -33,8 +33,7 @@ impl Fixture {
 
     /// Checks that the key has its value, and that there is no new revision.
     async fn assert_unchanged(&self) {
-        let range =
-            self.client.range(RangeRequest { key: "key".into(), ..Default::default() }).await;
+        let range = self.client.range(Get::key("key")).await;
         let range = range.expect("the member serves");
         assert_eq!(range.header.expect("every response has a header").revision, 2);
         assert_eq!(range.kvs[0].value, "value");

@@ -11,6 +11,7 @@ use prost::Message;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{InternalRaftRequest, Metadata, PutRequest};
 use retcd_api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+use retcd_client::Put;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
@@ -94,11 +95,7 @@ async fn etcd_reads_the_log_of_each_member() {
 async fn put_some(cluster: &mut Cluster, name: &str, done: &mut Puts) {
     for number in 0..PUTS {
         let (key, value) = (format!("{name} {number}"), format!("value {number}"));
-        let request = PutRequest {
-            key: key.clone().into(),
-            value: value.clone().into(),
-            ..PutRequest::default()
-        };
+        let request = PutRequest::from(Put::new(&key, &value));
         until(CLUSTER_TIMEOUT, async || {
             let leader = cluster.leader().await;
             KvClient::new(cluster.channel(leader)).put(request.clone()).await
