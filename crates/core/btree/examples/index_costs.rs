@@ -12,6 +12,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::time::Instant;
 
 use retcd_btree::{BTree, Slot, Weight};
+use retcd_checkers::Rng;
 
 #[derive(Clone, Copy)]
 struct Record {
@@ -127,22 +128,9 @@ impl Map for BTreeMap<Box<[u8]>, Record> {
     }
 }
 
-/// `SplitMix64`: the figures must not depend on a crate or a seed of the day.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    fn shuffle<T>(&mut self, items: &mut [T]) {
-        for i in (1..items.len()).rev() {
-            let other = usize::try_from(self.next() % (i as u64 + 1)).expect("below a usize");
-            items.swap(i, other);
-        }
+fn shuffle<T>(items: &mut [T], random: &mut Rng) {
+    for i in (1..items.len()).rev() {
+        items.swap(i, random.index(i + 1));
     }
 }
 
@@ -169,9 +157,10 @@ fn print_note(map: &impl Map) {
 }
 
 fn measure<M: Map>(count: usize) {
-    let mut random = Random(1);
+    // The figures must not depend on a seed of the day.
+    let mut random = Rng::from_seed(1);
     let mut keys: Vec<Vec<u8>> =
-        (0..count).map(|_| key(random.next() % 1000, random.next())).collect();
+        (0..count).map(|_| key(random.number() % 1000, random.number())).collect();
     let before = resident_bytes();
 
     let start = Instant::now();
@@ -180,7 +169,7 @@ fn measure<M: Map>(count: usize) {
     println!("insert, random    {:8.0} ns", ns(start, count));
     println!("resident          {:8.0} B/key", (resident_bytes() - before) as f64 / count as f64);
 
-    random.shuffle(&mut keys);
+    shuffle(&mut keys, &mut random);
     let start = Instant::now();
     let found = keys.iter().filter(|key| map.get(key).is_some()).count();
     println!("get, random       {:8.0} ns", ns(start, count));
@@ -195,10 +184,10 @@ fn measure<M: Map>(count: usize) {
     println!("scan              {:8.1} ns/key", ns(start, count));
 
     for (label, width, times) in [("count, 1 % wide ", 10, 2000), ("count, half     ", 500, 20)] {
-        let ranges: Vec<_> = (0..times).map(|_| random.next() % (1000 - width)).collect();
+        let ranges: Vec<_> = (0..times).map(|_| random.number() % (1000 - width)).collect();
         let bounds: Vec<_> = ranges
             .iter()
-            .map(|n| (key(*n, random.next()), key(n + width, random.next())))
+            .map(|n| (key(*n, random.number()), key(n + width, random.number())))
             .collect();
         let start = Instant::now();
         black_box(bounds.iter().map(|(from, to)| map.count(from, to)).sum::<u64>());
