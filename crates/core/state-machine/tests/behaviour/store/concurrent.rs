@@ -33,8 +33,7 @@ fn concurrent_reads_see_one_revision() {
             write_round(&mut member, round);
             if round % 3 == 0 {
                 let revision = member.reader().revision();
-                let compaction = pb::CompactionRequest { revision, physical: false };
-                member.propose(request(|request| request.compaction = Some(compaction))).unwrap();
+                member.propose_compaction(revision).unwrap();
             }
             member.flush(10_000, 2);
             member.compact(100, 4);

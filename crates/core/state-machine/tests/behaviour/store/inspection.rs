@@ -42,8 +42,7 @@ proptest! {
         let mut member = Member::new(Config::default());
         let keys: BTreeMap<String, bool> = keys.into_iter().collect();
         for (key, is_live) in &keys {
-            let put = pb::PutRequest { key: key.clone().into(), ..Default::default() };
-            member.propose(request(|request| request.put = Some(put))).unwrap();
+            member.put(key.clone(), "");
             if !is_live {
                 let delete = pb::DeleteRangeRequest { key: key.clone().into(), ..Default::default() };
                 member.propose(request(|request| request.delete_range = Some(delete))).unwrap();
@@ -89,8 +88,7 @@ fn long_names_make_shorter_answers() {
     let keys: Vec<String> =
         (0..8).map(|number| format!("{number}{}", "x".repeat(300_000))).collect();
     for key in &keys {
-        let put = pb::PutRequest { key: key.clone().into(), ..Default::default() };
-        member.propose(request(|request| request.put = Some(put))).unwrap();
+        member.put(key.clone(), "");
     }
     let reader = member.reader();
     let (mut page, mut found) = (ChildrenRequest::default(), Vec::new());

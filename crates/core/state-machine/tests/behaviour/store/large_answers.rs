@@ -43,12 +43,7 @@ fn member(keys: usize) -> Member {
 }
 
 fn put(member: &mut Member, key: usize, value: &str) {
-    let put = pb::PutRequest {
-        key: format!("k{key:03}").into(),
-        value: value.repeat(key % 7).into(),
-        ..Default::default()
-    };
-    member.propose(request(|request| request.put = Some(put))).unwrap();
+    member.put(format!("k{key:03}"), value.repeat(key % 7));
 }
 
 fn everything() -> pb::RangeRequest {
@@ -57,8 +52,7 @@ fn everything() -> pb::RangeRequest {
 
 fn compact(member: &mut Member) {
     let revision = member.reader().revision();
-    let compaction = pb::CompactionRequest { revision, physical: false };
-    member.propose(request(|request| request.compaction = Some(compaction))).unwrap();
+    member.propose_compaction(revision).unwrap();
 }
 
 #[test]
@@ -109,9 +103,7 @@ fn large_values_are_shared_with_the_store() {
     let mut member = member(0);
     let value = vec![7; 1 << 20];
     for key in ["ka", "kb"] {
-        let put =
-            pb::PutRequest { key: key.into(), value: value.clone().into(), ..Default::default() };
-        member.propose(request(|request| request.put = Some(put))).unwrap();
+        member.put(key, value.clone());
     }
     let limits = Limits { whole_bytes: 1 << 10, ..SMALL };
     let read_all = || {

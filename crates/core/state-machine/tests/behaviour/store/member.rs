@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
+use prost::bytes::Bytes;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{ConfChange, ConfState, Entry, EntryType};
 use retcd_state_machine::auth::Identity;
@@ -59,6 +60,18 @@ impl Member {
         assert_eq!(applied.request_id, id);
         self.exceeds_quota = applied.exceeds_quota;
         applied.outcome
+    }
+
+    /// Applies a put, which must succeed.
+    pub(crate) fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
+        let put = pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() };
+        self.propose(request(|request| request.put = Some(put))).unwrap();
+    }
+
+    /// Applies a request to compact at a revision.
+    pub(crate) fn propose_compaction(&mut self, revision: i64) -> Result<Response, Rejection> {
+        let compaction = pb::CompactionRequest { revision, physical: false };
+        self.propose(request(|request| request.compaction = Some(compaction)))
     }
 
     /// Applies a membership change, and then the configuration that Raft would have.

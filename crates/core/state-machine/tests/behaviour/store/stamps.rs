@@ -29,9 +29,7 @@ fn write(member: &mut Member, key: u8, deletes: bool) {
 }
 
 fn compact(member: &mut Member, behind: i64) {
-    let compaction =
-        pb::CompactionRequest { revision: member.reader().revision() - behind, physical: false };
-    let _ = member.propose(request(|request| request.compaction = Some(compaction)));
+    let _ = member.propose_compaction(member.reader().revision() - behind);
     member.flush_all();
 }
 

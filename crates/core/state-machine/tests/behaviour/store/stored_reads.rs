@@ -4,13 +4,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use retcd_api::etcdserverpb as pb;
 use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit, VisitCrc, VisitHead};
 use retcd_state_machine::mvcc::{HashKv, KeyValue, RecordKey, Revision};
 use retcd_state_machine::schema::Bucket;
 use retcd_state_machine::{Config, StateMachine};
 
-use super::member::{Member, request};
+use super::member::Member;
 
 /// Treats the records of even revisions as compressed, and counts the lookups of records.
 struct Compressing {
@@ -104,15 +103,11 @@ fn hash_while(mut meanwhile: impl FnMut(&mut Member, usize)) -> (Member, HashKv,
 }
 
 fn put(member: &mut Member, key: usize) {
-    let (key, value) = (format!("k{key:03}").into(), format!("{key:100}").into());
-    let put = pb::PutRequest { key, value, ..Default::default() };
-    member.propose(request(|request| request.put = Some(put))).unwrap();
+    member.put(format!("k{key:03}"), format!("{key:100}"));
 }
 
 fn compact(member: &mut Member) {
-    let compaction =
-        pb::CompactionRequest { revision: member.reader().revision(), physical: false };
-    member.propose(request(|request| request.compaction = Some(compaction))).unwrap();
+    member.propose_compaction(member.reader().revision()).unwrap();
     member.flush_all();
     member.compact(100, usize::MAX);
 }

@@ -5,7 +5,7 @@ use retcd_state_machine::backend::{Backend, Batch};
 use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::{Config, ReadError};
 
-use super::member::{Member, request};
+use super::member::Member;
 
 const KEYS: i64 = 100;
 
@@ -13,12 +13,7 @@ fn member() -> Member {
     let mut member =
         Member::new(Config { cache_bytes: 2_000, history_bytes: 0, ..Config::default() });
     for key in 0..KEYS {
-        let put = pb::PutRequest {
-            key: format!("k{key:02}").into(),
-            value: vec![b'v'; 80].into(),
-            ..Default::default()
-        };
-        member.propose(request(|request| request.put = Some(put))).unwrap();
+        member.put(format!("k{key:02}"), vec![b'v'; 80]);
     }
     member.flush_all();
     member
