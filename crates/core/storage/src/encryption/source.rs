@@ -154,7 +154,10 @@ pub fn parse_keys(content: &[u8]) -> Option<KeyList> {
     let is_binary = keys.len() == 1 || !content.is_ascii();
     let binary =
         (rest.is_empty() && is_binary).then(|| KeyList { keys: keys.to_vec(), encrypts: true });
-    parse_text(content).or(binary)
+    let Some(mut list) = parse_text(content) else { return binary };
+    // Before 0.3, UTF-16 of this size was read as raw keys. Data may still be encrypted with them.
+    list.keys.extend(binary.filter(|_| content.contains(&0)).into_iter().flat_map(|raw| raw.keys));
+    Some(list)
 }
 
 fn parse_text(content: &[u8]) -> Option<KeyList> {
@@ -202,6 +205,9 @@ mod tests {
             format!("\u{feff}{hex}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
         assert_eq!(parse_keys(&utf16), one);
         assert_eq!(parse_keys(&utf16[2..]), None);
+        let padded = [&utf16[..], &b" \0".repeat(15)].concat();
+        let keys = parse_keys(&padded).unwrap().keys;
+        assert_eq!((keys[0], keys[1..].concat()), ([0xfb; KEY_BYTES], padded));
         let binary = &utf16[..KEY_BYTES];
         assert_eq!(parse_keys(binary).unwrap().keys, [binary], "a key may begin like a mark");
         let off = parse_keys(format!("None\n{hex}").as_bytes()).unwrap();
