@@ -214,12 +214,9 @@ fn plain_arguments() {
         Client::has_reliable_progress(&any());
         Inspection::kinds(&any());
         Inspection::limits(&any());
-        Inspection::load(&any());
         Inspection::locks(&any(), any());
-        Inspection::members(&any());
         Inspection::migration(&any());
         Inspection::overview(&any(), any());
-        Inspection::redundancy(&any());
         Inspection::rules(&any());
         Inspection::search(&any(), any());
         Inspection::usage(&any(), any());

@@ -55,7 +55,7 @@ fn text(level: &str, message: &str, fields: &[(&str, &str)]) -> String {
     let now = time::format_for_log(&time::local(SystemTime::now())).to_string();
     json::object(|object| {
         object.string("level", level);
-        object.string("ts", &now.to_string());
+        object.string("ts", &now);
         object.string("msg", message);
         for (name, value) in fields {
             object.string(name, value);

@@ -28,6 +28,7 @@ const LEADER_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What an endpoint is asked beyond the least that a verdict needs.
 #[derive(Debug, Clone, Copy)]
+#[allow(clippy::struct_excessive_bools, reason = "the questions are independent")]
 pub(crate) struct Questions {
     pub(crate) timeout: Duration,
     /// The states of the other members, for which it connects to each of them.

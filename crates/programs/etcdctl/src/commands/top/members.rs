@@ -88,7 +88,7 @@ impl Members {
 
     /// The name of a member, or else its endpoint.
     pub(super) fn name<'a>(&'a self, state: &'a State) -> &'a str {
-        state.id.and_then(|id| self.names.get(&id)).map_or(state.endpoint(), String::as_str)
+        state.id.and_then(|id| self.names.get(&id)).map_or_else(|| state.endpoint(), String::as_str)
     }
 
     /// Why endpoints do not answer, unless the notes say it.

@@ -94,6 +94,6 @@ fn alarms(members: &Members) -> impl Iterator<Item = Note> {
         });
         let names = names.collect::<Vec<_>>().join(", ");
         let text = format!("alarm {kind} for {names}: {effect}");
-        (!names.is_empty()).then(|| (Style::Critical, text))
+        (!names.is_empty()).then_some((Style::Critical, text))
     })
 }
