@@ -97,28 +97,23 @@ fn release(variable: &str, programs: &[&str]) -> Option<PathBuf> {
 
 /// The etcdctl of etcd 3.4 that `ETCDCTL_34` names, or that Debian's package has installed. Without it the test is skipped.
 pub fn etcdctl_34() -> Option<PathBuf> {
-    let path = std::env::var_os("ETCDCTL_34")
-        .map_or_else(|| PathBuf::from("/usr/bin/etcdctl"), PathBuf::from);
-    let version = Command::new(&path).arg("version").output();
-    let version = version.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    if version.is_ok_and(|version| version.contains("etcdctl version: 3.4")) {
-        return Some(path);
-    }
-    skip_without("ETCDCTL_34, an etcdctl of etcd 3.4");
-    None
+    of_etcd_34("ETCDCTL_34", "etcdctl", "version")
 }
 
 /// The server of etcd 3.4 that `ETCD_34` names, or that Debian's package has installed. Without it
 /// the test is skipped.
 pub fn etcd_34() -> Option<PathBuf> {
-    let path =
-        std::env::var_os("ETCD_34").map_or_else(|| PathBuf::from("/usr/bin/etcd"), PathBuf::from);
-    let version = Command::new(&path).arg("--version").output();
-    let version = version.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    if version.is_ok_and(|version| version.contains("etcd Version: 3.4.")) {
+    of_etcd_34("ETCD_34", "etcd", "--version")
+}
+
+fn of_etcd_34(variable: &str, program: &str, argument: &str) -> Option<PathBuf> {
+    let path = std::env::var_os(variable)
+        .map_or_else(|| PathBuf::from("/usr/bin").join(program), PathBuf::from);
+    let output = Command::new(&path).arg(argument).output();
+    if output.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains("ersion: 3.4.")) {
         return Some(path);
     }
-    skip_without("ETCD_34, a server of etcd 3.4");
+    skip_without(&format!("{variable}, the {program} of etcd 3.4"));
     None
 }
 

@@ -92,44 +92,41 @@ fn places(trace: &Trace, holds: impl Fn(&[WatchedEvent]) -> bool) -> Vec<(usize,
     places
 }
 
-/// Applies a change to the events of one such answer.
-fn change(
-    rng: &mut Rng,
-    trace: &mut Trace,
+/// Damages one such answer, which is given by its index among the replies of its session.
+fn expect_refused_answers(
     holds: impl Fn(&[WatchedEvent]) -> bool,
-    apply: impl Fn(&mut Rng, &mut Vec<WatchedEvent>),
-) -> bool {
-    let places = places(trace, holds);
-    if places.is_empty() {
-        return false;
-    }
-    let (session, index) = places[rng.index(places.len())];
-    let Reply::Events(events) = &mut trace.sessions[session].replies[index] else {
-        unreachable!("chosen for its events")
+    damage: impl Fn(&mut Rng, &mut Vec<Reply>, usize),
+    is_expected: impl Fn(&Violation) -> bool,
+) {
+    let damage = |rng: &mut Rng, trace: &mut Trace| {
+        let places = places(trace, &holds);
+        let Some(&(session, index)) = places.get(rng.index(places.len().max(1))) else {
+            return false;
+        };
+        damage(rng, &mut trace.sessions[session].replies, index);
+        true
     };
-    apply(rng, events);
-    true
+    expect_refusals(damage, is_expected);
+}
+
+fn events(reply: &mut Reply) -> &mut Vec<WatchedEvent> {
+    let Reply::Events(events) = reply else { unreachable!("chosen for its events") };
+    events
+}
+
+fn is_gap(violation: &Violation) -> bool {
+    matches!(violation, Violation::WatchMissing { .. } | Violation::WatchProgressTooEarly { .. })
 }
 
 #[test]
 fn a_missing_event_is_found() {
-    expect_refusals(
-        |rng, trace| {
-            change(
-                rng,
-                trace,
-                |_| true,
-                |rng, events| {
-                    events.remove(rng.index(events.len()));
-                },
-            )
+    expect_refused_answers(
+        |_| true,
+        |rng, replies, index| {
+            let events = events(&mut replies[index]);
+            events.remove(rng.index(events.len()));
         },
-        |violation| {
-            matches!(
-                violation,
-                Violation::WatchMissing { .. } | Violation::WatchProgressTooEarly { .. }
-            )
-        },
+        is_gap,
     );
 }
 
@@ -146,17 +143,12 @@ fn a_missing_end_is_found() {
 
 #[test]
 fn a_repeated_event_is_found() {
-    expect_refusals(
-        |rng, trace| {
-            change(
-                rng,
-                trace,
-                |_| true,
-                |rng, events| {
-                    let index = rng.index(events.len());
-                    events.insert(index, events[index].clone());
-                },
-            )
+    expect_refused_answers(
+        |_| true,
+        |rng, replies, index| {
+            let events = events(&mut replies[index]);
+            let index = rng.index(events.len());
+            events.insert(index, events[index].clone());
         },
         |violation| matches!(violation, Violation::WatchExtra { .. }),
     );
@@ -164,24 +156,18 @@ fn a_repeated_event_is_found() {
 
 #[test]
 fn a_repeated_answer_is_found() {
-    expect_refusals(
-        |rng, trace| {
-            let places = places(trace, |_| true);
-            let Some(&(session, index)) = places.get(rng.index(places.len().max(1))) else {
-                return false;
-            };
-            let replies = &mut trace.sessions[session].replies;
-            replies.insert(index, replies[index].clone());
-            true
-        },
+    expect_refused_answers(
+        |_| true,
+        |_, replies, index| replies.insert(index, replies[index].clone()),
         |violation| matches!(violation, Violation::WatchExtra { .. }),
     );
 }
 
 #[test]
 fn events_in_the_wrong_order_are_found() {
-    expect_refusals(
-        |rng, trace| change(rng, trace, |events| events.len() > 1, |_, events| events.reverse()),
+    expect_refused_answers(
+        |events| events.len() > 1,
+        |_, replies, index| events(&mut replies[index]).reverse(),
         |violation| matches!(violation, Violation::WatchOutOfOrder { .. }),
     );
 }
@@ -192,17 +178,11 @@ fn a_revision_in_two_answers_is_found() {
         let len = events.len();
         len > 1 && events[len - 1].event.revision == events[len - 2].event.revision
     };
-    expect_refusals(
-        |rng, trace| {
-            let places = places(trace, is_pair);
-            let Some(&(session, index)) = places.get(rng.index(places.len().max(1))) else {
-                return false;
-            };
-            let replies = &mut trace.sessions[session].replies;
-            let Reply::Events(events) = &mut replies[index] else { unreachable!("chosen for it") };
-            let last = events.pop().unwrap();
+    expect_refused_answers(
+        is_pair,
+        |_, replies, index| {
+            let last = events(&mut replies[index]).pop().unwrap();
             replies.insert(index + 1, Reply::Events(vec![last]));
-            true
         },
         |violation| matches!(violation, Violation::WatchSplitRevision { .. }),
     );
@@ -210,17 +190,11 @@ fn a_revision_in_two_answers_is_found() {
 
 #[test]
 fn progress_ahead_of_events_is_found() {
-    expect_refusals(
-        |rng, trace| {
-            let places = places(trace, |_| true);
-            let Some(&(session, index)) = places.get(rng.index(places.len().max(1))) else {
-                return false;
-            };
-            let replies = &mut trace.sessions[session].replies;
-            let Reply::Events(events) = &replies[index] else { unreachable!("chosen for it") };
-            let revision = events.last().unwrap().event.revision;
+    expect_refused_answers(
+        |_| true,
+        |_, replies, index| {
+            let revision = events(&mut replies[index]).last().unwrap().event.revision;
             replies.insert(index, Reply::Progress { revision });
-            true
         },
         |violation| matches!(violation, Violation::WatchProgressTooEarly { .. }),
     );
@@ -228,17 +202,11 @@ fn progress_ahead_of_events_is_found() {
 
 #[test]
 fn an_event_behind_progress_is_found() {
-    expect_refusals(
-        |rng, trace| {
-            let places = places(trace, |_| true);
-            let Some(&(session, index)) = places.get(rng.index(places.len().max(1))) else {
-                return false;
-            };
-            let replies = &mut trace.sessions[session].replies;
-            let Reply::Events(events) = &replies[index] else { unreachable!("chosen for it") };
-            let revision = events[0].event.revision;
+    expect_refused_answers(
+        |_| true,
+        |_, replies, index| {
+            let revision = events(&mut replies[index])[0].event.revision;
             replies.insert(index, Reply::Progress { revision });
-            true
         },
         |violation| matches!(violation, Violation::WatchBehindProgress { .. }),
     );
@@ -260,28 +228,23 @@ fn progress_that_falls_is_found() {
 
 #[test]
 fn a_wrong_previous_version_is_found() {
-    expect_refusals(
-        |rng, trace| {
-            change(
-                rng,
-                trace,
-                |_| true,
-                |rng, events| {
-                    let index = rng.index(events.len());
-                    let event = &mut events[index];
-                    event.previous = match (&event.previous, &event.event.now) {
-                        (Some(_), _) => None,
-                        (None, Some(now)) => Some(now.clone()),
-                        (None, None) => Some(Version {
-                            value: "never".to_owned(),
-                            create_revision: 1,
-                            mod_revision: 1,
-                            version: 1,
-                            lease: 0,
-                        }),
-                    };
-                },
-            )
+    expect_refused_answers(
+        |_| true,
+        |rng, replies, index| {
+            let events = events(&mut replies[index]);
+            let index = rng.index(events.len());
+            let event = &mut events[index];
+            event.previous = match (&event.previous, &event.event.now) {
+                (Some(_), _) => None,
+                (None, Some(now)) => Some(now.clone()),
+                (None, None) => Some(Version {
+                    value: "never".to_owned(),
+                    create_revision: 1,
+                    mod_revision: 1,
+                    version: 1,
+                    lease: 0,
+                }),
+            };
         },
         |violation| matches!(violation, Violation::WatchWrongPrevious { .. }),
     );
@@ -289,17 +252,12 @@ fn a_wrong_previous_version_is_found() {
 
 #[test]
 fn an_event_that_never_was_is_found() {
-    expect_refusals(
-        |rng, trace| {
-            change(
-                rng,
-                trace,
-                |events| events.iter().any(|told| told.event.now.is_some()),
-                |_, events| {
-                    let put = events.iter_mut().find_map(|told| told.event.now.as_mut()).unwrap();
-                    put.value.push('x');
-                },
-            )
+    expect_refused_answers(
+        |events| events.iter().any(|told| told.event.now.is_some()),
+        |_, replies, index| {
+            let events = events(&mut replies[index]);
+            let put = events.iter_mut().find_map(|told| told.event.now.as_mut()).unwrap();
+            put.value.push('x');
         },
         |violation| matches!(violation, Violation::WatchExtra { .. }),
     );
@@ -331,12 +289,7 @@ fn a_gap_between_sessions_is_found() {
             trace.sessions[session].replies.remove(index);
             true
         },
-        |violation| {
-            matches!(
-                violation,
-                Violation::WatchMissing { .. } | Violation::WatchProgressTooEarly { .. }
-            )
-        },
+        is_gap,
     );
 }
 

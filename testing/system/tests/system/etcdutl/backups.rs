@@ -12,7 +12,7 @@ use retcd_testkit::{
 };
 use tempfile::TempDir;
 
-use crate::fixture::unprivileged;
+use crate::fixture::{copy_dir, unprivileged};
 
 struct Site {
     dir: TempDir,
@@ -178,9 +178,7 @@ fn a_wal_that_is_not_the_current_one_is_not_trusted() {
             assert!(
                 site.run(&format!("snapshot restore saved.db --data-dir {}/data", dir.display())).0
             );
-            let copied =
-                Command::new("cp").arg("-r").args([&dir.join("data/member/wal"), &wal]).status();
-            assert!(copied.unwrap().success());
+            copy_dir(dir.join("data/member/wal"), &wal);
         });
     put(&member, &["a"]);
     member.process().kill();
@@ -248,9 +246,7 @@ fn a_member_names_the_file_that_is_left_under_restored_ones() {
     let names = site.path("old/member/wal").read_dir().unwrap().flatten();
     let mut names = names.map(|entry| entry.file_name().into_string().unwrap());
     let left = names.find(|name| name.ends_with(".history")).unwrap();
-    let copied =
-        Command::new("cp").arg("-r").args([site.path("new/member"), site.path("old")]).status();
-    assert!(copied.unwrap().success());
+    copy_dir(site.path("new/member"), site.path("old"));
     let log = String::from_utf8(member_on(&site.path("old")).stderr).unwrap();
     assert!(log.contains(&format!("{left} is left over")), "{log}");
 }
@@ -326,16 +322,7 @@ async fn a_deletion_that_only_a_survivor_had_is_not_replaced_by_an_older_one() {
     put_and_delete("old");
     site.wait_for_revision(3).await;
     // The backup stalls, and loses the writes after this one.
-    let copy = |from, to| {
-        assert!(
-            Command::new("cp")
-                .arg("-a")
-                .args([from, to].map(|it| site.path(it)))
-                .status()
-                .unwrap()
-                .success()
-        );
-    };
+    let copy = |from, to| copy_dir(site.path(from), site.path(to));
     cluster.pause(0);
     copy("backup", "stalled");
     cluster.resume(0);

@@ -6,18 +6,17 @@
 //! A fault lasts `FAULT_SECONDS` (3 when not given). `ETCD_SERVER` names another server to test. At most two clusters
 //! of these tests run at a time: a machine that is too busy would only show elections.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::RangeRequest;
 use retcd_client::Client;
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, Fault, HangingDisk, Load, MemberPlan, Plan, SLOW, TIMEOUT, Tool,
-    Workload, binary, files_with, hanging_disk, server_binary, skip,
+    Workload, binary, files_with, hanging_disk, skip,
 };
 use tokio::sync::Semaphore;
 
-use crate::fixture::setting;
+use crate::fixture::{is_ours, setting};
 
 /// The number of clusters that run at the same time under `cargo test`. Under nextest each test is
 /// a process, and a test group sets the limit.
@@ -89,14 +88,12 @@ async fn has_correct_progress(cluster: &mut Cluster) -> bool {
     version >= [3, 5, 8]
 }
 
-#[tokio::test]
-async fn isolated_leader() {
-    test_fault("isolated leader", plan(3), async |cluster, workload| {
+async fn cut_off_leader(name: &str, fault: Fault) {
+    test_fault(name, plan(3), async |cluster, workload| {
         let leader = cluster.leader().await;
         let others = cluster.others(&[leader]);
-        cluster.links().between(&[leader], &others, Fault::Silent);
-        let next = cluster.leader_among(&others).await;
-        assert_ne!(next, leader);
+        cluster.links().between(&[leader], &others, fault);
+        assert_ne!(cluster.leader_among(&others).await, leader);
         workload.wait_for_writes(WRITES).await;
         let_fault_last().await;
     })
@@ -104,16 +101,13 @@ async fn isolated_leader() {
 }
 
 #[tokio::test]
+async fn isolated_leader() {
+    cut_off_leader("isolated leader", Fault::Silent).await;
+}
+
+#[tokio::test]
 async fn leader_whose_connections_are_refused() {
-    test_fault("refused leader", plan(3), async |cluster, workload| {
-        let leader = cluster.leader().await;
-        let others = cluster.others(&[leader]);
-        cluster.links().between(&[leader], &others, Fault::Refused);
-        cluster.leader_among(&others).await;
-        workload.wait_for_writes(WRITES).await;
-        let_fault_last().await;
-    })
-    .await;
+    cut_off_leader("refused leader", Fault::Refused).await;
 }
 
 #[tokio::test]
@@ -420,12 +414,6 @@ async fn follower_that_receives_a_snapshot() {
         cluster.process(follower).expect("applied snapshot", CLUSTER_TIMEOUT);
     })
     .await;
-}
-
-/// Whether the servers are this workspace's.
-fn is_ours() -> bool {
-    let version = Command::new(server_binary()).arg("--version").output();
-    String::from_utf8_lossy(&version.expect("the server can be run").stdout).contains("retcd")
 }
 
 #[tokio::test]

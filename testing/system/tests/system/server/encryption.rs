@@ -16,7 +16,7 @@ use retcd_testkit::{
 };
 use tempfile::TempDir;
 
-use crate::fixture::{is_ours, put};
+use crate::fixture::{copy_dir, is_ours, put};
 
 const SECRETS: [&str; 2] = ["secret-", "127.0.0.1"];
 
@@ -354,8 +354,7 @@ fn files_of_a_self_repair_stay_only_while_they_have_the_current_key() {
         member.process().terminate();
         member.process().wait(TIMEOUT);
         let (dir, aside) = (member.data_dir(), member.data_dir().join("member.damaged"));
-        let copied = Command::new("cp").arg("-a").arg(dir.join("member")).arg(&aside).status();
-        assert!(copied.unwrap().success());
+        copy_dir(dir.join("member"), &aside);
         if !is_readable {
             std::fs::remove_dir_all(aside.join("wal")).unwrap();
             std::fs::write(aside.join("snap/db"), "secret-value").unwrap();

@@ -1,13 +1,13 @@
 //! A member without a log never takes part under the ID of one that has started.
 
-use std::process::Command;
-
 use retcd_client::{Get, Put};
 use retcd_testkit::fixture::{client, client_of, enable_auth, etcdctl_of};
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process, Server, ServerFlags, clean_command,
     last_release, older_etcd, real_etcd, server_binary,
 };
+
+use crate::fixture::copy_dir;
 
 const WAITS: &str = "waits until more voters confirm";
 
@@ -245,7 +245,7 @@ async fn a_member_that_lost_the_end_of_its_log_says_so_and_catches_up() {
     let (data, copy) = (cluster.data_dir(lost), cluster.data_dir(lost).with_extension("copy"));
     client_of(&cluster, lost).put(Put::new("key", "old")).await.unwrap();
     cluster.stop(lost).await;
-    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    copy_dir(&data, &copy);
     cluster.start_again(lost);
     cluster.serving(lost).await;
     for _ in 0..3 {

@@ -172,13 +172,5 @@ impl goldenscript::Runner for Runner {
 
 #[test]
 fn scripts() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts/lease");
-    let mut count = 0;
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        goldenscript::run(&mut Runner::new(), &path)
-            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        count += 1;
-    }
-    assert!(count >= 9, "only {count} scripts");
+    crate::run_scripts("lease", 9, Runner::new);
 }

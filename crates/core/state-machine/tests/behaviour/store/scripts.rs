@@ -1,9 +1,8 @@
 //! Runs the scripts of `tests/scripts`: requests in the words of etcdctl, and their responses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
-use std::path::Path;
 
 use prost::Message;
 use retcd_api::error::RpcError;
@@ -28,21 +27,10 @@ use super::member::{Member, request};
 use super::txn_text;
 
 #[test]
-fn scripts() -> std::io::Result<()> {
-    let mut failures = Vec::new();
+fn scripts() {
     for area in ["alarm", "auth", "cluster", "mvcc", "txn"] {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(area);
-        let entries: Vec<_> = folder.read_dir()?.collect::<Result<_, _>>()?;
-        let paths: BTreeSet<_> = entries.iter().map(std::fs::DirEntry::path).collect();
-        assert!(!paths.is_empty(), "no scripts about {area}");
-        for path in paths {
-            if let Err(error) = goldenscript::run(&mut Runner::new(), &path) {
-                failures.push(format!("{}: {error}", path.display()));
-            }
-        }
+        crate::run_scripts(area, 1, Runner::new);
     }
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    Ok(())
 }
 
 /// The commands of a script. `END` stands for the end of the key space.

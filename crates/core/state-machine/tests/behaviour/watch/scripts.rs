@@ -372,13 +372,5 @@ fn show_kv(kv: &KeyValue) -> String {
 
 #[test]
 fn scripts() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts/watch");
-    let mut count = 0;
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        goldenscript::run(&mut Runner::new(usize::MAX, usize::MAX), &path)
-            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        count += 1;
-    }
-    assert!(count > 20, "only {count} scripts");
+    crate::run_scripts("watch", 21, || Runner::new(usize::MAX, usize::MAX));
 }

@@ -11,7 +11,7 @@ use retcd_testkit::{Authority, CLUSTER_TIMEOUT, Port, Process, binary, real_etcd
 use tempfile::TempDir;
 
 use super::{last_file, listing, start, stop};
-use crate::fixture::unprivileged;
+use crate::fixture::{copy_dir, unprivileged};
 
 /// Added to the command line. `DIR` is the seed's directory, with the files `key` and `text`.
 const SETTINGS: [&str; 28] = [
@@ -82,8 +82,7 @@ fn whatever_the_check_passes_starts() {
 fn check_and_start(seed: u64, template: &str, rng: &mut Rng) -> bool {
     let root = TempDir::new().unwrap();
     let (dir, data) = (root.path(), root.path().join("data"));
-    let copied = Command::new("cp").arg("-Rp").arg(template).arg(&data).status().unwrap();
-    assert!(copied.success());
+    copy_dir(template, &data);
     write_secrets(dir, rng);
     let condition = if rng.one_in(2) { change_files(&data, rng) } else { "intact" };
 
