@@ -12,6 +12,7 @@ use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use http::{Request, StatusCode, Uri, Version};
+use percent_encoding::percent_decode;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -388,27 +389,10 @@ fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
         return Ok(());
     }
     let code = status.to_str().ok().and_then(|text| text.parse().ok()).unwrap_or(2);
-    let message =
-        headers.get("grpc-message").map_or_default(|text| percent_decoded(text.as_bytes()));
-    Err(CallError::Status { code, message })
-}
-
-fn percent_decoded(text: &[u8]) -> String {
-    let mut out = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((&byte, tail)) = rest.split_first() {
-        let escaped = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-        if let Some(decoded) =
-            escaped.filter(|_| byte == b'%').and_then(|hex| u8::from_str_radix(hex, 16).ok())
-        {
-            out.push(decoded);
-            rest = &tail[2..];
-        } else {
-            out.push(byte);
-            rest = tail;
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    let message = headers
+        .get("grpc-message")
+        .map_or_default(|text| percent_decode(text.as_bytes()).decode_utf8_lossy());
+    Err(CallError::Status { code, message: message.into_owned() })
 }
 
 /// Encodes a message with its prefix into `buffer`, whose memory is reused after earlier messages were sent.
@@ -519,13 +503,6 @@ mod tests {
         let mut messages = Messages::default();
         messages.push(Bytes::from_static(&[1, 0, 0, 0, 0]));
         assert!(matches!(messages.pop(), Err(CallError::Compressed)));
-    }
-
-    #[test]
-    fn status_texts_are_percent_decoded() {
-        assert_eq!(percent_decoded(b"a%20b%C3%A9"), "a b\u{e9}");
-        assert_eq!(percent_decoded(b"100%"), "100%");
-        assert_eq!(percent_decoded(b"%zz"), "%zz");
     }
 
     #[test]

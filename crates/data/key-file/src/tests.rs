@@ -123,7 +123,7 @@ fn errors_name_the_line_and_the_cause() {
 }
 
 #[test]
-fn a_lone_surrogate_becomes_the_replacement_character() {
+fn an_unpaired_surrogate_becomes_the_replacement_character() {
     let [before, after] =
         ["\u{feff}{\"key\":\"k\",\"value\":\"", "\"}"].map(|it| utf16(it, u16::to_le_bytes));
     let (_, records) = parse([before, vec![0, 0xd8], after].concat()).unwrap();

@@ -25,7 +25,8 @@ fn commands_are_found_by_unique_prefixes() {
     assert!(resolved("e").is_err(), "elect or endpoint");
     assert_eq!(name("t"), "txn", "etcd has no other with this letter");
     assert_eq!((name("to"), name("tr")), ("top".to_owned(), "tree".to_owned()));
-    assert_eq!(["con", "cont", "s", "st"].map(name), ["console", "context", "snapshot", "status"]);
+    assert_eq!(["cons", "cont", "s", "st"].map(name), ["console", "context", "snapshot", "status"]);
+    assert!(resolved("con").is_err(), "console or context");
     assert!(resolved("limit lst").is_err());
     assert!(resolved("lease xyz").is_err());
 }

@@ -95,8 +95,7 @@ async fn a_read_is_sent_again(server: &Path) {
     assert_eq!(reply.kvs[0].value, "1");
 
     if dies_of_cancelled_transactions(server) {
-        skip("this server ends when a transaction that only reads is cancelled");
-        return;
+        return skip("this server ends when a transaction that only reads is cancelled");
     }
     let read_only = Txn::new().range(Get::key("a"));
     let read = async {

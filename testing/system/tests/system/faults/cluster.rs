@@ -234,8 +234,7 @@ fn on_hanging_disk(
     fault: impl AsyncFnOnce(&mut Cluster, &Workload, &HangingDisk<'_>),
 ) {
     if !is_ours() {
-        skip("members of etcd send no heartbeats while their disk hangs");
-        return;
+        return skip("members of etcd send no heartbeats while their disk hangs");
     }
     hanging_disk(|disk| {
         let elsewhere = |slot: usize| disk.elsewhere().join(slot.to_string()).display().to_string();
@@ -289,8 +288,7 @@ async fn replaced_members() {
 #[tokio::test]
 async fn members_of_all_kinds_that_lose_their_disks() {
     if !is_ours() {
-        skip("etcd has no --join");
-        return;
+        return skip("etcd has no --join");
     }
     let _permit = CLUSTERS.acquire().await.expect("never closed");
     let of_kind = |flag| MemberPlan::new().with_args(&[flag]);
@@ -398,8 +396,7 @@ async fn learner_added_and_promoted() {
 #[tokio::test]
 async fn follower_that_receives_a_snapshot() {
     if !is_ours() {
-        skip("etcd 3.5 always keeps 5000 entries in its log");
-        return;
+        return skip("etcd 3.5 always keeps 5000 entries in its log");
     }
     let short_log = ["--snapshot-count", "50", "--snapshot-catchup-entries", "10"];
     test_fault("database sent", plan(3).with_args(&short_log), async |cluster, workload| {
