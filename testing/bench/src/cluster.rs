@@ -141,7 +141,8 @@ impl Cluster {
         let (endpoint, mut listening) = (self.endpoint(slot)?, None);
         loop {
             // A member cannot respond without the others.
-            let pid = self.pids()?[slot];
+            let pid =
+                self.pids().map_err(|error| anyhow!("a server did not start: {error}"))?[slot];
             match runtime.block_on(first_response(&endpoint, begun, &mut listening)) {
                 Ok(first_answer) => {
                     let listening = listening.expect("the call had a connection");
