@@ -31,12 +31,7 @@ async fn voters(cluster: &Cluster, slot: usize) -> Vec<String> {
 async fn empty_machines_found_no_cluster_while_one_address_is_silent() {
     let mut cluster = Cluster::start(Plan::new(3).with_join()).await;
     cluster.kill(2);
-    for slot in [0, 1] {
-        cluster.destroy(slot);
-    }
-    for slot in [0, 1] {
-        cluster.start_again(slot);
-    }
+    lose_two_disks(&mut cluster);
     for slot in [0, 1] {
         cluster.process(slot).expect("a new cluster is bootstrapped only when", CLUSTER_TIMEOUT);
         assert!(!cluster.data_dir(slot).join("member/wal").exists());
@@ -58,12 +53,7 @@ async fn empty_hosts_return_to_the_members_that_call_them() {
         cluster.joined(slot).await;
     }
     client_of(&cluster, 2).put(put("key", "value")).await.unwrap();
-    for slot in [0, 1] {
-        cluster.destroy(slot);
-    }
-    for slot in [0, 1] {
-        cluster.start_again(slot);
-    }
+    lose_two_disks(&mut cluster);
     for slot in [0, 1] {
         cluster.joined(slot).await;
         assert!(has_key(&cluster, slot).await);
@@ -75,12 +65,7 @@ async fn empty_hosts_remember_their_cluster_after_a_restart() {
     let mut cluster = Cluster::start(Plan::new(2).with_join()).await;
     let last = cluster.join(MemberPlan::new());
     cluster.joined(last).await;
-    for slot in [0, 1] {
-        cluster.destroy(slot);
-    }
-    for slot in [0, 1] {
-        cluster.start_again(slot);
-    }
+    lose_two_disks(&mut cluster);
     cluster.process(0).expect("waits until the others can add it", CLUSTER_TIMEOUT);
     for slot in [last, 0, 1] {
         cluster.kill(slot);
@@ -316,4 +301,12 @@ async fn the_leadership_goes_to_the_member_with_the_highest_priority() {
     cluster.until("the next one leads", async |cluster| cluster.leader().await == 2).await;
     cluster.start_again(1);
     cluster.until("it leads again", async |cluster| cluster.leader().await == 1).await;
+}
+
+/// Restarts the first two members without their data.
+fn lose_two_disks(cluster: &mut Cluster) {
+    cluster.destroy(0);
+    cluster.destroy(1);
+    cluster.start_again(0);
+    cluster.start_again(1);
 }
