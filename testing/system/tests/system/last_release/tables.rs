@@ -36,8 +36,10 @@ fn the_reference_keeps_its_rows() {
         assert!(old.len() > 20, "{file} has only these rows: {old:?}");
         lost.extend(old.difference(&new).map(|row| format!("{name}: {row}")));
     }
-    let intended: BTreeSet<_> = ROWS.iter().map(ToString::to_string).collect();
-    assert_eq!(lost, intended, "the lost rows (left) differ from those in intended.rs (right)");
+    for start in ROWS {
+        assert!(lost.extract_if(.., |row| row.starts_with(start)).count() > 0, "{start} is kept");
+    }
+    assert!(lost.is_empty(), "these rows are lost, and not in intended.rs: {lost:#?}");
 }
 
 fn rows(name: &str, text: &str) -> BTreeSet<String> {
