@@ -237,20 +237,18 @@ impl Report {
         }
     }
 
+    fn add_window(&mut self, window: &Measurement, [p50, p99, max]: [Metric; 3]) {
+        self.add_counts(window);
+        let latencies = &window.tally.latencies;
+        self.add(p50, millis(latencies.value_at_quantile(0.5)));
+        self.add(p99, millis(latencies.value_at_quantile(0.99)));
+        self.add(max, millis(latencies.max()));
+    }
+
     pub(crate) fn of_stall(stall: &Stall) -> Report {
         let mut report = Report { unit: "put", ..Report::empty("compact") };
-        report.add_counts(&stall.quiet);
-        report.add_counts(&stall.compacting);
-        let windows = [
-            (&stall.quiet, [QUIET_P50, QUIET_P99, QUIET_MAX]),
-            (&stall.compacting, [COMPACTING_P50, COMPACTING_P99, COMPACTING_MAX]),
-        ];
-        for (window, [p50, p99, max]) in windows {
-            let latencies = &window.tally.latencies;
-            report.add(p50, millis(latencies.value_at_quantile(0.5)));
-            report.add(p99, millis(latencies.value_at_quantile(0.99)));
-            report.add(max, millis(latencies.max()));
-        }
+        report.add_window(&stall.quiet, [QUIET_P50, QUIET_P99, QUIET_MAX]);
+        report.add_window(&stall.compacting, [COMPACTING_P50, COMPACTING_P99, COMPACTING_MAX]);
         report.add(COMPACTION, stall.took.as_secs_f64());
         if let Some(cpu) = stall.compacting.server_cpu {
             report.add(COMPACTION_CPU, cpu.as_secs_f64());
@@ -260,18 +258,8 @@ impl Report {
 
     pub(crate) fn of_lists(beside: &Beside) -> Report {
         let mut report = Report { unit: beside.unit, ..Report::empty("lists") };
-        report.add_counts(&beside.quiet);
-        report.add_counts(&beside.listing);
-        let windows = [
-            (&beside.quiet, [QUIET_P50, QUIET_P99, QUIET_MAX]),
-            (&beside.listing, [BESIDE_P50, BESIDE_P99, BESIDE_MAX]),
-        ];
-        for (window, [p50, p99, max]) in windows {
-            let latencies = &window.tally.latencies;
-            report.add(p50, millis(latencies.value_at_quantile(0.5)));
-            report.add(p99, millis(latencies.value_at_quantile(0.99)));
-            report.add(max, millis(latencies.max()));
-        }
+        report.add_window(&beside.quiet, [QUIET_P50, QUIET_P99, QUIET_MAX]);
+        report.add_window(&beside.listing, [BESIDE_P50, BESIDE_P99, BESIDE_MAX]);
         if let Some(growth) = beside.growth_bytes {
             report.add(GROWTH, mib(growth));
         }

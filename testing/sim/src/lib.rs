@@ -119,7 +119,6 @@ impl Plan {
         };
         Plan {
             protects: false,
-            seed,
             members,
             changes_members: false,
             has_checkpoints: false,
@@ -127,13 +126,7 @@ impl Plan {
             has_bad_disks: false,
             has_damage: false,
             replaces: true,
-            splits_leader_off: false,
-            has_newcomers: false,
-            has_shadows: false,
-            loses_several_disks: false,
-            fault_rate: 1,
-            round_trip_ms: None,
-            has_slow_applies: false,
+            ..Plan::of(seed)
         }
     }
 
