@@ -31,7 +31,7 @@ provide_helm() { provide "kubernetes-helm=${HELM_VERSION:-4.2.0}" helm; }
 # and brings musl, nfpm writes the packages, and certifi has the CA bundle for the image.
 release_tools() {
   local python_tools=(cargo-zigbuild==0.25.1 ziglang==0.17.1 certifi==2026.10.19.post1)
-  local nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.2
+  local nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
   cached "release-tools-$(digest <<<"$(python3 --version) ${python_tools[*]} $nfpm")" \
     install_release_tools "$nfpm" "${python_tools[@]}"
 }
