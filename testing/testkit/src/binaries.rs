@@ -113,7 +113,7 @@ fn of_etcd_34(variable: &str, program: &str, argument: &str) -> Option<PathBuf> 
     if output.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains("ersion: 3.4.")) {
         return Some(path);
     }
-    skip_without(&format!("{variable}, the {program} of etcd 3.4"));
+    skip_without(format!("{variable}, the {program} of etcd 3.4"));
     None
 }
 
