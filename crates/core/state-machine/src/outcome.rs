@@ -24,7 +24,7 @@ pub struct Applied {
     /// The write was done, and took the backend over this member's quota: the alarm is to be raised.
     pub exceeds_quota: bool,
     /// The membership change to apply in Raft, validated: `node_id` is 0 when it was refused. After an accepted one
-    /// [`StateMachine::set_conf_state`] must be called with the resulting Raft configuration.
+    /// [`set_conf_state`](crate::StateMachine::set_conf_state) must be called with the resulting Raft configuration.
     pub conf_change: Option<raftpb::ConfChange>,
     /// A member has published its attributes.
     pub is_publication: bool,
@@ -42,7 +42,7 @@ pub enum ReadError {
     /// The values that the read must hold at once take more memory than it may use.
     #[error("the read needs {0} bytes of memory")]
     TooLarge(u64),
-    /// Returned only by a reader that is [limited to memory](Reader::in_memory).
+    /// Returned only by a reader that is [limited to memory](crate::Reader::in_memory).
     #[error("the read needs records from the disk")]
     NeedsDisk,
 }
