@@ -33,7 +33,7 @@ fn first_seed(mutant: Mutant) -> u64 {
         Mutant::SoleVoterSkipsReadIndex => 875,
         Mutant::MembersWithoutRaft => 402,
         Mutant::TakeTornRecord => 238,
-        Mutant::BeginLostLogAgain => 72,
+        Mutant::BeginLostLogAgain => 41,
         Mutant::JoinThoughRemoved => 78,
         Mutant::ArbiterVotesForAny => 85,
         Mutant::CountConnections => 101,
