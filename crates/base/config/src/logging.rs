@@ -222,7 +222,8 @@ pub fn time(time: SystemTime) -> String {
     format_for_log(&local(time)).to_string()
 }
 
-/// In front of JSON that is not to be quoted again. It says so to the layer, which checks it before.
+/// In front of JSON that is not to be quoted again. It says so to the layer, which checks it
+/// before.
 const RAW_MARK: char = '\0';
 
 /// Writes each event as a line.

@@ -1,6 +1,7 @@
 //! Go's formats: durations, times, numbers, sizes, quoted strings and JSON, written and read as etcd does it.
 //!
-//! Whatever of them a user can see or type goes through here: flags, log lines, the output of the tools.
+//! Whatever of them a user can see or type goes through here: flags, log lines, the output of the
+//! tools.
 
 pub mod bidi;
 pub mod duration;

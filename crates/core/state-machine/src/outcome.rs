@@ -24,7 +24,8 @@ pub struct Applied {
     /// The write was done, and took the backend over this member's quota: the alarm is to be raised.
     pub exceeds_quota: bool,
     /// The membership change to apply in Raft, validated: `node_id` is 0 when it was refused. After an accepted one
-    /// [`set_conf_state`](crate::StateMachine::set_conf_state) must be called with the resulting Raft configuration.
+    /// [`set_conf_state`](crate::StateMachine::set_conf_state) must be called with the resulting
+    /// Raft configuration.
     pub conf_change: Option<raftpb::ConfChange>,
     /// A member has published its attributes.
     pub is_publication: bool,

@@ -203,8 +203,8 @@ impl Reader {
         })
     }
 
-    /// About how many keys a range visits. Above [`LONG_KEYS`](crate::operations::LONG_KEYS) it should
-    /// not run on a thread that others wait for.
+    /// About how many keys a range visits. Above [`LONG_KEYS`](crate::operations::LONG_KEYS) it
+    /// should not run on a thread that others wait for.
     pub fn range_cost(&self, request: &pb::RangeRequest) -> u64 {
         if request.range_end.is_empty() || self.is_reloading() {
             1

@@ -1,8 +1,8 @@
 //! What the writer and the readers share: the store, and the state that has other locks or none.
 //!
 //! Lock order: the store, the lessor, the tokens, then the limits, the metadata or the holds. The writer holds the store's
-//! lock for one batch of entries, a reader for [`SLICE`](crate::store::SLICE) keys. When a batch ends, the [`Gauges`] and the [`Metadata`] are
-//! published, and can be read without that lock.
+//! lock for one batch of entries, a reader for [`SLICE`](crate::store::SLICE) keys. When a batch
+//! ends, the [`Gauges`] and the [`Metadata`] are published, and can be read without that lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};

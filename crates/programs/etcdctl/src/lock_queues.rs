@@ -2,7 +2,8 @@
 //!
 //! A claim is a key `NAME/LEASE-ID` that is attached to that lease. retcd finds the claims through
 //! its leases; on etcd the keys are scanned. The holder is the oldest key under `NAME/`, which need
-//! not be a claim. After a scan it is read as a waiter reads it, because the scan may end before it.
+//! not be a claim. After a scan it is read as a waiter reads it, because the scan may end before
+//! it.
 
 use std::collections::BTreeMap;
 

@@ -118,7 +118,8 @@ pub trait PeerRequests: Send + Sync + 'static {
     /// Renews leases for a retcd member. Returns the time to live of each in seconds; 0 if it cannot be renewed now.
     fn renew_leases(&self, ids: Vec<i64>, follower: Follower) -> BoxFuture<Vec<i64>>;
 
-    /// Renews a lease for an etcd member, or one without a credential. Returns its time to live in seconds.
+    /// Renews a lease for an etcd member, or one without a credential. Returns its time to live in
+    /// seconds.
     fn renew_lease(&self, id: i64) -> BoxFuture<Result<i64, LeaseError>>;
 
     /// The remaining time of a lease, and its keys if `keys`. The answer's header is not used.

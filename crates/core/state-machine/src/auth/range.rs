@@ -10,7 +10,8 @@ pub(super) struct Range {
 }
 
 impl Range {
-    /// It may hold no keys, if an early etcd has granted it. It still shapes etcd's [tree](super::empty_ranges).
+    /// It may hold no keys, if an early etcd has granted it. It still shapes etcd's
+    /// [tree](super::empty_ranges).
     pub(super) fn of(key: &[u8], range_end: &[u8]) -> Self {
         let end = match KeyRange::new(key, range_end).end {
             End::Single => Some([key, b"\0"].concat().into()),

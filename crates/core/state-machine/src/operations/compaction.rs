@@ -5,12 +5,14 @@
 //!
 //! 1. *New* records, those since the last compaction, are read in revision order. Puts that no read at the compacted
 //!    revision needs are dropped. Each record may supersede one that the last compaction has kept.
-//! 2. Such *old* records are dropped. Only [blocks](crate::mvcc::block_sums) with some of them are read.
+//! 2. Such *old* records are dropped. Only [blocks](crate::mvcc::block_sums) with some of them are
+//!    read.
 //! 3. Tombstones are dropped. On disk they must outlive what they delete, or a restart in between would bring it back.
 //!
 //! So the work depends on what has changed since the last compaction, and not on the number of keys. After a start all
 //! records are new to the first compaction: it also drops what an interrupted one has left, and fills the blocks. But it
-//! skips the [runs](crate::mvcc::runs) in which the start has found no history, and treats their records as old ones.
+//! skips the [runs](crate::mvcc::runs) in which the start has found no history, and treats their
+//! records as old ones.
 //!
 //! A record is dropped from the index first, and then from the disk. A reader that found the version in the index before,
 //! but not its record on disk, was overtaken by this, and starts again.

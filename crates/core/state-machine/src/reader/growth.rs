@@ -117,7 +117,8 @@ impl Reader {
         self.shared.gauges.unwritten_bytes.load(Ordering::Relaxed)
     }
 
-    /// Replaces the sizes of the same names in the [`Config`](crate::Config). The next eviction applies them.
+    /// Replaces the sizes of the same names in the [`Config`](crate::Config). The next eviction
+    /// applies them.
     pub fn resize_caches(&self, cache_bytes: usize, history_bytes: usize) {
         self.shared.memory.cache.store(cache_bytes, Ordering::Relaxed);
         self.shared.memory.history.store(history_bytes, Ordering::Relaxed);

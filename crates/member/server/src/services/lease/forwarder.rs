@@ -4,8 +4,9 @@
 //! does not depend on the number of leases or clients. They are tasks, and not part of a stream, because a stream whose client
 //! does not read is not polled.
 //!
-//! An etcd leader takes one lease per request. It also renews without a quorum, and before it has applied
-//! a revocation. So a read index is requested concurrently, and a renewal counts only if the lease exists as of that index.
+//! An etcd leader takes one lease per request. It also renews without a quorum, and before it has
+//! applied a revocation. So a read index is requested concurrently, and a renewal counts only if
+//! the lease exists as of that index.
 
 use std::collections::VecDeque;
 use std::pin::pin;
