@@ -1,9 +1,9 @@
 //! Decodes the files that users write: UTF-8, or UTF-16 with a byte order mark.
 
 use std::borrow::Cow;
-use std::io::Read;
+use std::io::{self, BufRead, BufReader, Read};
 
-use encoding_rs_io::DecodeReaderBytesBuilder;
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
 /// Why bytes are not text. The message never quotes them, since they may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +22,7 @@ pub enum Error {
 /// # Errors
 /// The bytes are malformed, or the text has a null character.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
-    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
     let line_of = |character| text.split('\n').position(|it| it.contains(character));
     match (line_of('\0'), line_of(char::REPLACEMENT_CHARACTER)) {
         (Some(index), _) => Err(Error::Null { line: index + 1 }),
@@ -31,10 +31,39 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
     }
 }
 
-/// As [`decode`], for input that may not fit in memory. The caller's parser must refuse null
-/// characters and malformed UTF-8. Malformed UTF-16 becomes U+FFFD.
-pub fn decode_stream(input: impl Read) -> impl Read {
-    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)
+/// As [`decode`], for input that may not fit in memory. A malformed sequence becomes the byte 0xff.
+/// The caller's parser must refuse that, and null characters.
+pub fn decode_stream(input: impl Read) -> impl BufRead {
+    let (input, decoder) = (BufReader::new(input), UTF_8.new_decoder());
+    BufReader::new(Stream { input, decoder, is_ended: false })
+}
+
+/// `encoding_rs_io` would replace malformed UTF-16 by U+FFFD, and so change a value in silence.
+struct Stream<R> {
+    input: BufReader<R>,
+    decoder: Decoder,
+    is_ended: bool,
+}
+
+impl<R: Read> Read for Stream<R> {
+    /// `out` must have space for a character and one more byte.
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let (space, mut written) = (out.len() - 1, 0);
+        while written == 0 && !self.is_ended {
+            let bytes = self.input.fill_buf()?;
+            let is_last = bytes.is_empty();
+            let (result, read);
+            (result, read, written) =
+                self.decoder.decode_to_utf8_without_replacement(bytes, &mut out[..space], is_last);
+            self.input.consume(read);
+            self.is_ended = is_last && result == DecoderResult::InputEmpty;
+            if let DecoderResult::Malformed(..) = result {
+                out[written] = 0xff;
+                written += 1;
+            }
+        }
+        Ok(written)
+    }
 }
 
 #[cfg(test)]

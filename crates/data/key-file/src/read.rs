@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::io::{self, BufReader, Read};
+use std::io::{self, Read};
 
 use base64::Engine;
 use base64::alphabet::STANDARD;
@@ -58,7 +58,7 @@ pub fn read(
         has_values: false,
         base64_votes: Some(0),
     };
-    let text = BufReader::new(retcd_text::decode_stream(input)).bytes();
+    let text = retcd_text::decode_stream(input).bytes();
     let text = LineCounter { text, line: &line, is_line_ended: false };
     let mut parser = serde_json::Deserializer::from_reader(text);
     let parsed = loop {

@@ -123,11 +123,12 @@ fn errors_name_the_line_and_the_cause() {
 }
 
 #[test]
-fn an_unpaired_surrogate_becomes_the_replacement_character() {
+fn an_unpaired_surrogate_is_refused() {
     let [before, after] =
         ["\u{feff}{\"key\":\"k\",\"value\":\"", "\"}"].map(|it| utf16(it, u16::to_le_bytes));
-    let (_, records) = parse([before, vec![0, 0xd8], after].concat()).unwrap();
-    assert_eq!(records, [record("k", "\u{fffd}", 0, 0)]);
+    let file = |unit: u16| parse([&before[..], &unit.to_le_bytes(), &after].concat());
+    assert_eq!(file(0xfffd).unwrap().1, [record("k", "\u{fffd}", 0, 0)]);
+    assert!(file(0xd800).unwrap_err().contains("not UTF-8"));
 }
 
 #[test]
