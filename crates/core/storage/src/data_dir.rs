@@ -8,7 +8,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::fs::is_shortage;
+use crate::fs::{Fs, RealFs, is_shortage};
 use crate::sys;
 
 /// The name of `member` while a tool [creates](crate::new_data_dir) it.
@@ -398,7 +398,7 @@ pub fn check_removable(file: &Path) -> Result<(), Error> {
 }
 
 pub(crate) fn sync_dir(path: &Path) -> Result<(), Error> {
-    File::open(path).and_then(|dir| dir.sync_all()).map_err(|source| Error::Io {
+    RealFs.sync_dir(path).map_err(|source| Error::Io {
         operation: "sync",
         path: path.to_path_buf(),
         source,
@@ -418,7 +418,7 @@ pub fn write_durably(path: &Path, content: &[u8]) -> Result<(), Error> {
         file.write_all(content)?;
         file.sync_all()?;
         std::fs::rename(&temporary, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
+        RealFs.sync_dir(path.parent().unwrap_or(path))
     };
     let path = path.to_path_buf();
     write().map_err(|source| Error::Io { operation: "write", path, source })

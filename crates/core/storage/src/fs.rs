@@ -9,7 +9,7 @@
 //! `testing/simulated-disk` has one in memory that can crash.
 
 mod dry_run;
-pub(crate) mod real;
+mod real;
 
 use std::fmt::Debug;
 use std::io;

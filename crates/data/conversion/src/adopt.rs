@@ -18,6 +18,7 @@ use retcd_api::raftpb::Entry;
 use retcd_api::walpb;
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::{Layout, check_removable, is_bbolt};
+use retcd_storage::fs::{Fs, RealFs};
 
 use crate::check::Found;
 use crate::{BboltFile, Error, SnapshotAndLog, Version, convert};
@@ -149,7 +150,7 @@ pub(crate) fn newest_kept(layout: &Layout) -> Option<PathBuf> {
 }
 
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), Error> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))
+    RealFs.sync_dir(dir).map_err(Error::io("sync", dir))
 }
 
 pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

@@ -10,7 +10,6 @@
 //!
 //! At the next start, `startup/src/files.rs` decides how to handle the note.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -18,6 +17,7 @@ use std::sync::Arc;
 
 use retcd_storage::data_dir::{self, Layout, write_durably};
 use retcd_storage::directories::Directories;
+use retcd_storage::fs::{Fs, RealFs};
 use tokio::sync::SetOnce;
 
 /// The name of the damage note in the data directory.
@@ -114,7 +114,7 @@ pub fn remove_note(data_dir: &Path) -> Result<(), data_dir::Error> {
     let path = data_dir.join(NOTE);
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| File::open(data_dir)?.sync_all()),
+        removed => removed.and_then(|()| RealFs.sync_dir(data_dir)),
     }
     .map_err(|source| data_dir::Error::Io { operation: "remove", path, source })
 }

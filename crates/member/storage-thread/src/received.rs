@@ -324,7 +324,7 @@ impl Temporary {
         self.is_kept = true;
         retcd_failpoints::hit("snapDBRenameBeforeDirSync");
         let fault = retcd_failpoints::error("snapDBDirSyncError").map(io::Error::other);
-        let dir = fault.map_or(Ok(()), Err).and_then(|()| File::open(&self.dir)?.sync_all());
+        let dir = fault.map_or(Ok(()), Err).and_then(|()| RealFs.sync_dir(&self.dir));
         dir.map_err(Error::io("sync", &self.dir))
     }
 }

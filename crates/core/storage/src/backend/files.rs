@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Error;
 use crate::data_dir;
-use crate::fs::disk_full;
-use crate::fs::real::sync_dir;
+use crate::fs::{Fs, RealFs, disk_full};
 
 /// `db.tmp.<why>.<number>`: etcd removes files with such names at its start, too.
 ///
@@ -77,7 +76,7 @@ fn remove(path: &Path) -> Result<(), Error> {
 
 pub(super) fn sync_dir_of(path: &Path) -> Result<(), Error> {
     let dir = dir_of(path);
-    sync_dir(dir).map_err(|source| io_error("sync", dir, source))
+    RealFs.sync_dir(dir).map_err(|source| io_error("sync", dir, source))
 }
 
 pub(super) fn dir_of(path: &Path) -> &Path {

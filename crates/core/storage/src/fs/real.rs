@@ -57,8 +57,17 @@ impl Fs for RealFs {
         DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)
     }
 
+    /// The empty path, which is the parent of a bare name, is the working directory. The names have
+    /// changed already, so this must not fail for lack of a descriptor: it waits until one is free.
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        sync_dir(path)
+        const PAUSE: Duration = Duration::from_millis(10);
+        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        loop {
+            match std::fs::File::open(path) {
+                Err(error) if lacks_descriptors(&error) => std::thread::sleep(PAUSE),
+                opened => return opened?.sync_all(),
+            }
+        }
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
@@ -76,21 +85,6 @@ impl Fs for RealFs {
         names.sort_unstable();
         Ok(names)
     }
-}
-
-/// Makes the names in a directory durable. The empty path, which is the parent of a bare name, is the working directory.
-///
-/// The names have changed already, so this must not fail for want of a descriptor: it waits until one is free.
-pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
-    const PAUSE: Duration = Duration::from_millis(10);
-    let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    let dir = loop {
-        match std::fs::File::open(path) {
-            Err(error) if lacks_descriptors(&error) => std::thread::sleep(PAUSE),
-            opened => break opened?,
-        }
-    };
-    dir.sync_all()
 }
 
 #[derive(Debug)]

@@ -6,6 +6,8 @@
 use std::io;
 use std::path::Path;
 
+use crate::fs::{Fs, RealFs};
+
 const NAME: &str = "unused";
 
 pub fn is_set(dir: &Path) -> bool {
@@ -20,5 +22,5 @@ pub fn set(dir: &Path, is_unused: bool) -> io::Result<()> {
         (true, false) => std::fs::remove_file(dir.join(NAME))?,
         (false, false) | (true, true) => return Ok(()),
     }
-    std::fs::File::open(dir)?.sync_all()
+    RealFs.sync_dir(dir)
 }

@@ -3,10 +3,12 @@
 //! The location itself often exists already, with any mode, and `object_store` creates files by the
 //! umask. So the directories right under the location are made private before anything is written.
 
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
+
+use retcd_storage::fs::{Fs, RealFs};
 
 use crate::names::HistoryName;
 
@@ -18,7 +20,7 @@ pub(super) fn prepare(location: &Path, name: &str) -> io::Result<()> {
     let allowed = allowed_bits(location)?;
     if let Some((top, _)) = name.split_once('/') {
         match DirBuilder::new().mode(allowed).create(location.join(top)) {
-            Ok(()) => File::open(location)?.sync_all()?,
+            Ok(()) => RealFs.sync_dir(location)?,
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }
