@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::direct::align;
 use super::error::{Error, Operation};
 use super::segment;
 use crate::fs::{self, Access, File, Fs};
@@ -265,8 +264,9 @@ fn fill_directly(
     // The caller writes and syncs the last block, which also makes the size durable.
     let (block, mut offset) = (direct.block_bytes(), 0);
     let end = size_bytes.saturating_sub(1) / block as u64 * block as u64;
-    let mut zeros = vec![0; DIRECT_BYTES_PER_SYNC];
-    let start = align(&mut zeros, block);
+    // Pages that are never written take no memory.
+    let zeros = vec![0; DIRECT_BYTES_PER_SYNC + block];
+    let zeros = &zeros[zeros.as_ptr().addr().wrapping_neg() % block..][..DIRECT_BYTES_PER_SYNC];
     file.set_size(end)?;
     while offset < end && !control.is_cancelled.load(Ordering::Relaxed) {
         let mut len = end - offset;
@@ -274,7 +274,7 @@ fn fill_directly(
             std::thread::sleep(PACED_PAUSE);
             len = len.min(PACED_BYTES_PER_SYNC);
         }
-        let blocks = fs::prefix(&zeros[start..], len);
+        let blocks = fs::prefix(zeros, len);
         match direct.write_blocks(blocks, offset) {
             Err(error) if fs::is_unsupported(&error) => break,
             written => written?,

@@ -162,7 +162,8 @@ impl Wal {
         wal.encoder.crc(&mut wal.buffer);
         wal.encoder.metadata(&mut wal.buffer, metadata);
         wal.encoder.snapshot(&mut wal.buffer, &walpb::Snapshot::default());
-        let (path, control) = (temporary_path(dir, 0), Control::new(Fill::Cached));
+        // A direct fill spares a new member the allocation of page cache for a whole segment.
+        let (path, control) = (temporary_path(dir, 0), Control::new(Fill::Direct));
         let file = preparation::create(wal.fs.as_ref(), &path, wal.options.segment_bytes, &control)
             .inspect_err(|_| {
                 // The first error is returned.
