@@ -68,11 +68,9 @@ spec:
 def start(host: Host) -> None:
     """Starts etcd on a host that has the production page's certificates."""
     host.type(f"""
-        mkdir -p /etc/kubernetes/manifests {PKI} /opt/images
+        mkdir -p /etc/kubernetes/manifests {PKI}
         cp /etc/etcd/pki/{{ca.crt,member.*}} {PKI}
-        for kind in crt key; do cp /etc/etcd/pki/root.$kind {PKI}/healthcheck-client.$kind; done
-        dpkg -x etcd-server_*.deb /opt/images/etcd
-        dpkg -x retcd_*.deb /opt/images/retcd""")
+        for kind in crt key; do cp /etc/etcd/pki/root.$kind {PKI}/healthcheck-client.$kind; done""")
     host.file(MANIFEST).write_text(manifest(host.name))
     shutil.copy(Path(__file__).with_name("kubelet.sh"), host.file("kubelet.sh"))
     host.type("systemd-run --unit kubelet --property DefaultDependencies=no /root/kubelet.sh")

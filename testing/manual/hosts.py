@@ -27,13 +27,13 @@ def own_cgroup() -> Path:
 
 
 class Host:
-    def __init__(self, name: str, directory: Path, shared: Path, network: Network) -> None:
-        """Boots a host that has `shared` at /mnt/backup."""
+    def __init__(self, name: str, directory: Path, shared: Path, packages: Path, network: Network) -> None:
+        """Boots a host that has `shared` at /mnt/backup, and `packages` at /opt/images."""
         self.name, self.address, self._network = name, ADDRESSES[name], network
         self._cgroup = Path(tempfile.mkdtemp(prefix="manual-", dir=own_cgroup()))
         in_cgroup = ["sh", "-c", 'echo 0 >"$0/cgroup.procs" && exec "$@"', str(self._cgroup)]
         unshare = ["unshare", "--mount", "--pid", "--net", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child"]
-        boot = [str(Path(__file__).with_name("boot.sh")), name, tempfile.mkdtemp(dir=directory), str(shared)]
+        boot = [str(Path(__file__).with_name("boot.sh")), name, tempfile.mkdtemp(dir=directory), str(shared), str(packages)]
         self._parent = subprocess.Popen([*in_cgroup, *unshare, *boot], stdin=subprocess.DEVNULL, env=ENVIRONMENT)
         find_systemd = f"pgrep --exact --parent {self._parent.pid} systemd"
         wait_until(f"{name} runs systemd", lambda: subprocess.getoutput(find_systemd))

@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -23,7 +22,7 @@ ENDPOINTS = os.environ.get("ENDPOINTS", ",".join(f"{ADDRESSES[name]}:2379" for n
 
 
 class Lab:
-    def __init__(self, directory: Path, packages: list[Path], network: Network) -> None:
+    def __init__(self, directory: Path, packages: Path, network: Network) -> None:
         self._directory, self._packages, self._network = directory, packages, network
         self._backup = Path(tempfile.mkdtemp(dir=directory))
         self._backup.chmod(0o755)
@@ -31,14 +30,12 @@ class Lab:
         self.hosts: dict[str, Host] = {}
         self.acknowledged: set[str] = set()
         self.workstation = self["workstation"]
-        self.workstation.type("dpkg -x retcd_*.deb /opt/tools; PATH=$PATH:/opt/tools/usr/bin")
+        self.workstation.type("ln -s images/retcd /opt/tools; PATH=$PATH:/opt/tools/usr/bin")
 
     def __getitem__(self, name: str) -> Host:
         """The host with this name. It is booted if it does not exist."""
         if name not in self.hosts:
-            self.hosts[name] = host = Host(name, self._directory, self._backup, self._network)
-            for package in self._packages:
-                shutil.copy(package, host.file(package.name))
+            self.hosts[name] = host = Host(name, self._directory, self._backup, self._packages, self._network)
             if ENDPOINTS:
                 host.type(f"export ETCDCTL_ENDPOINTS={ENDPOINTS}")
         return self.hosts[name]

@@ -2,7 +2,6 @@
 
 import shutil
 import subprocess
-import tempfile
 from pathlib import Path
 
 from pages import REPOSITORY
@@ -19,21 +18,20 @@ FILES = {
 }
 
 
-def build(name: str, binaries: Path, directory: Path, replaces: str = "") -> Path:
-    package = directory / f"{name}_1_all.deb"
+def build(name: str, binaries: Path, tree: Path, replaces: str = "") -> None:
+    """Creates the package's files in `tree`, where they serve as an image, and the package beside it."""
     copies = [(REPOSITORY / "packaging" / source, target) for source, targets in FILES.items() for target in targets]
     copies += [(binaries / binary, f"usr/bin/{binary}") for binary in ("etcd", "etcdctl", "etcdutl")]
     control = f"Package: {name}\nVersion: 1\nArchitecture: all\nMaintainer: The retcd authors\nDescription: test package\n"
     if replaces:
         control += f"Conflicts: {replaces}\nReplaces: {replaces}\n"
-    with tempfile.TemporaryDirectory() as temporary:
-        tree = Path(temporary, name)
-        for source, target in copies:
-            (tree / target).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(source, tree / target)
-        for script in (tree / "DEBIAN").iterdir():
-            script.chmod(0o755)
-        (tree / "DEBIAN/control").write_text(control)
-        (tree / "DEBIAN/conffiles").write_text("/etc/default/etcd\n")
-        subprocess.run(["dpkg-deb", "-Znone", "--build", tree, package], check=True, stdout=subprocess.DEVNULL)
-    return package
+    for source, target in copies:
+        (tree / target).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(source, tree / target)
+    # Symbols are almost half of a debug build, which each host unpacks.
+    subprocess.run(["strip", *(tree / "usr/bin").iterdir()], check=True)
+    for script in (tree / "DEBIAN").iterdir():
+        script.chmod(0o755)
+    (tree / "DEBIAN/control").write_text(control)
+    (tree / "DEBIAN/conffiles").write_text("/etc/default/etcd\n")
+    subprocess.run(["dpkg-deb", "-Znone", "--build", tree, tree.with_name(f"{name}_1_all.deb")], check=True, stdout=subprocess.DEVNULL)

@@ -27,13 +27,13 @@ from pages import PAGES, Block
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (
-        *(migrating.migration, operating.production, recovering.recovery, recovering.recovery_variants, migrating.static_pods),
+        *(migrating.migration, recovering.recovery_variants, recovering.recovery, operating.production, migrating.static_pods),
         *(securing.credentials, learning.guide, operating.object_store, operating.membership, units.units, operating.arbiter),
         *(migrating.old_etcd, operating.grow, learning.readme),
     )
 }
 # Scenarios mostly wait for elections and timeouts, so two cores can run this many.
-JOBS = 3
+JOBS = 4
 CLONE_NEWNET = 0x40000000
 BLOCKS: list[tuple[str, Block]] = [(f"{page.path}: {block.heading}", block) for page in PAGES for block in page.blocks]
 
@@ -44,10 +44,10 @@ def main(names: list[str]) -> None:
     used: set[int] = set()
     with tempfile.TemporaryDirectory() as temporary:
         directory = Path(temporary)
-        retcd = packages.build("retcd", learning.PROGRAMS, directory, replaces="etcd-server")
-        etcd = packages.build("etcd-server", Path(os.environ["MIGRATE_FROM"]), directory)
+        packages.build("retcd", learning.PROGRAMS, directory / "packages/retcd", replaces="etcd-server")
+        packages.build("etcd-server", Path(os.environ["MIGRATE_FROM"]), directory / "packages/etcd")
         with multiprocessing.get_context("spawn").Pool(JOBS, maxtasksperchild=1) as pool:
-            results = list(pool.imap(partial(run, directory, [retcd, etcd]), names or SCENARIOS))
+            results = list(pool.imap(partial(run, directory), names or SCENARIOS))
     for result in results:
         if result is None:
             sys.exit("a scenario has failed")
@@ -56,12 +56,12 @@ def main(names: list[str]) -> None:
     assert names or not unused, f"no scenario runs the commands of {unused}"
 
 
-def run(directory: Path, built: list[Path], name: str) -> set[int] | None:
+def run(directory: Path, name: str) -> set[int] | None:
     """Runs a scenario in a new network namespace. Returns the numbers of the blocks that it has used, or None if it fails."""
     assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
     output, start, used = io.StringIO(), time.monotonic(), None
     with contextlib.redirect_stdout(output):
-        lab = Lab(directory, built, Network())
+        lab = Lab(directory, directory / "packages", Network())
         try:
             SCENARIOS[name](lab)
             used = {number for number, (_, block) in enumerate(BLOCKS) if block.is_used}
