@@ -167,7 +167,7 @@ fn a_time_selects_a_revision() {
     let at = |time: &str| {
         tool.run(&["kv", "restore", "app/", "--overwrite", "--dry-run", "--to-time", time])
     };
-    assert_ends(&at(&times[0]), 8, "restoring revision 3, the state of 2");
+    assert_ends(&at(&times[0]), 8, "restoring revision 3, the state of this prefix at 2");
     assert_ends(&at(&times[2]), 8, "restoring revision 4,");
     assert_ends(&at(&times[3]), 0, "Nothing to change.");
     assert_ends(&at("1h"), 1, "the cluster had no keys at");

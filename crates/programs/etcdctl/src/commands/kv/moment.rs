@@ -64,7 +64,9 @@ impl Moment {
                         "{text} is in the future; a time without a zone is in UTC"
                     )));
                 }
-                Ok((at_time(place, time_ms, &text)?, format!(", the state of {text}")))
+                // Other keys may have changed between the time and this revision.
+                let revision = at_time(place, time_ms, &text)?;
+                Ok((revision, format!(", the state of this prefix at {text}")))
             }
             Moment::BeforeDelete => {
                 let run = only_deletion(invocation, place)?;
