@@ -101,8 +101,17 @@ pub(super) async fn member_remove(
     let request: pb::MemberRemoveRequest = decode(message)?;
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let check = || check_removal(services, request.id);
-    change(services, ConfChangeType::ConfChangeRemoveNode, request.id, Vec::new(), check).await?;
-    let members = to_api_list(services.reader.members(), metadata);
+    let kind = ConfChangeType::ConfChangeRemoveNode;
+    let node = &services.node;
+    tokio::select! {
+        biased;
+        // The leader may drop this member before it sends the commit index. The member then never
+        // applies its own removal, and learns of it when its peers refuse it.
+        () = node.membership.removal().cancelled(), if request.id == node.local.member_id() => {}
+        changed = change(services, kind, request.id, Vec::new(), check) => changed?,
+    }
+    let mut members = to_api_list(services.reader.members(), metadata);
+    members.retain(|member| member.id != request.id);
     Ok(answer(&pb::MemberRemoveResponse { header: None, members }))
 }
 
