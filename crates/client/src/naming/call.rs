@@ -246,14 +246,28 @@ mod tests {
         data
     }
 
-    #[tokio::test]
-    async fn only_a_request_that_the_server_has_not_processed_is_sent_again() {
+    async fn pool_of_one() -> (TcpListener, Pool) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let dialer = Dialer::new(Address::parse(&url).unwrap(), None, Duration::MAX).unwrap();
         let pool = Pool::start(Policy::RoundRobin);
         let target = Target { dialer, destination: url.parse().unwrap(), lease: 0 };
         pool.set_targets([(url, target)].into());
+        (listener, pool)
+    }
+
+    #[tokio::test]
+    async fn an_endpoint_is_not_picked_once_it_is_removed() {
+        let (listener, pool) = pool_of_one().await;
+        let mut picker = pool.picker();
+        tokio::select! { _ = go_away(&listener, 0) => {}, it = picker.pick() => assert!(it.is_ok()) }
+        pool.set_targets([].into());
+        assert!(tokio::time::timeout(Duration::ZERO, picker.pick()).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn only_a_request_that_the_server_has_not_processed_is_sent_again() {
+        let (listener, pool) = pool_of_one().await;
         let mut stub = HealthClient::new(ServiceChannel::of(&pool));
         let server = async { (go_away(&listener, 0).await, go_away(&listener, 1).await) };
         let call = stub.check(HealthCheckRequest { service: "request".into() });

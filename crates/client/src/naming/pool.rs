@@ -42,10 +42,11 @@ pub(super) struct Target {
 
 /// The connections that calls can use now.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Ready {
-    pub(super) connections: Vec<Connection>,
+struct Ready {
+    /// Each with the key and the target that it was made for.
+    connections: Vec<(String, Target, Connection)>,
     /// Why there are none, when all endpoints have been tried.
-    pub(super) failure: Option<String>,
+    failure: Option<String>,
 }
 
 /// Connects to endpoints, and again when a connection is lost. Ends when it is dropped.
@@ -73,13 +74,18 @@ impl Pool {
     }
 
     pub(super) fn picker(&self) -> Picker {
-        Picker { ready: self.ready.clone(), next: Arc::default() }
+        Picker {
+            targets: self.targets.subscribe(),
+            ready: self.ready.clone(),
+            next: Arc::default(),
+        }
     }
 }
 
 /// Chooses among the connections, round robin.
 #[derive(Debug, Clone)]
 pub(super) struct Picker {
+    targets: watch::Receiver<BTreeMap<String, Target>>,
     ready: watch::Receiver<Ready>,
     next: Arc<AtomicUsize>,
 }
@@ -93,19 +99,27 @@ impl Picker {
         loop {
             {
                 let ready = self.ready.borrow_and_update();
-                // The list may not show yet that a connection has just closed.
+                let targets = self.targets.borrow_and_update();
+                // The list may not show yet that a connection has closed or an endpoint has changed.
+                let is_usable = |(key, target, connection): &&(String, Target, Connection)| {
+                    connection.is_ready() && targets.get(key).is_some_and(|it| it.is_same(target))
+                };
                 let (first, len) =
                     (self.next.fetch_add(1, Ordering::Relaxed), ready.connections.len());
                 let mut all =
                     (0..len).map(|step| &ready.connections[first.wrapping_add(step) % len]);
-                if let Some(connection) = all.find(|connection| connection.is_ready()) {
+                if let Some((_, _, connection)) = all.find(is_usable) {
                     return Ok(connection.clone());
                 }
                 if let Some(failure) = &ready.failure {
                     return Err(failure.clone());
                 }
             }
-            if self.ready.changed().await.is_err() {
+            let changed = tokio::select! {
+                changed = self.ready.changed() => changed,
+                changed = self.targets.changed() => changed,
+            };
+            if changed.is_err() {
                 return Err("the service is not followed any more".to_owned());
             }
         }
@@ -152,6 +166,7 @@ type Links = Arc<Mutex<BTreeMap<String, Link>>>;
 
 struct Link {
     task: AbortOnDrop,
+    target: Target,
     state: LinkState,
 }
 
@@ -215,9 +230,9 @@ fn begin_link(
     target: Target,
 ) -> Link {
     let own = (Arc::downgrade(links), publisher.clone(), key.to_owned());
-    let task = tokio::spawn(keep_link(own.0, own.1, own.2, target));
+    let task = tokio::spawn(keep_link(own.0, own.1, own.2, target.clone()));
     let task = AbortOnDrop(task.abort_handle());
-    Link { task, state: LinkState::Connecting }
+    Link { task, target, state: LinkState::Connecting }
 }
 
 /// Connects, again and again, until the link is removed, which ends this task.
@@ -259,9 +274,11 @@ fn publish(links: &Links, publisher: &watch::Sender<Ready>) {
     let links = lock(links);
     let mut ready = Ready::default();
     let mut have_all_failed = !links.is_empty();
-    for link in links.values() {
+    for (key, link) in links.iter() {
         match &link.state {
-            LinkState::Ready(connection) => ready.connections.push(connection.clone()),
+            LinkState::Ready(connection) => {
+                ready.connections.push((key.clone(), link.target.clone(), connection.clone()));
+            }
             LinkState::Failed(failure) => ready.failure = Some(failure.clone()),
             LinkState::Connecting => have_all_failed = false,
         }
@@ -286,7 +303,8 @@ async fn keep_one(
         let connected = connect_first(&targets, &mut wanted, &mut backoffs, &publisher).await;
         let Some((key, mut connection)) = connected else { continue };
         let (target, since) = (&targets[&key], Instant::now());
-        publisher.send_replace(Ready { connections: vec![connection.clone()], failure: None });
+        let connections = vec![(key.clone(), target.clone(), connection.clone())];
+        publisher.send_replace(Ready { connections, failure: None });
         tokio::select! {
             () = connection.closed() => {}
             _ = wanted.wait_for(|now| now.get(&key).is_none_or(|it| !it.is_same(target))) => {}

@@ -250,27 +250,24 @@ impl Follower {
     }
 
     fn follow(&mut self, updates: Vec<Update>) {
+        let mut known = self.known.borrow().clone();
         for update in updates {
-            self.apply(update);
-        }
-        self.pool.set_targets(self.targets.clone());
-    }
-
-    fn apply(&mut self, update: Update) {
-        let (key, endpoint, lease) = match update {
-            Update::Add { key, endpoint, lease } => (key, Some(endpoint), lease),
-            Update::Delete { key } => (key, None, 0),
-        };
-        let target = endpoint.as_ref().and_then(|endpoint| self.target(endpoint, lease));
-        if let (Some(endpoint), Some(target)) = (endpoint, target) {
-            self.targets.insert(key.clone(), target);
-            self.known.send_modify(|known| {
+            let (key, endpoint, lease) = match update {
+                Update::Add { key, endpoint, lease } => (key, Some(endpoint), lease),
+                Update::Delete { key } => (key, None, 0),
+            };
+            let target = endpoint.as_ref().and_then(|endpoint| self.target(endpoint, lease));
+            if let (Some(endpoint), Some(target)) = (endpoint, target) {
+                self.targets.insert(key.clone(), target);
                 known.insert(key, endpoint);
-            });
-        } else {
-            self.targets.remove(&key);
-            self.known.send_if_modified(|known| known.remove(&key).is_some());
+            } else {
+                self.targets.remove(&key);
+                known.remove(&key);
+            }
         }
+        // In this order, no call begins on an endpoint that the program has seen removed.
+        self.pool.set_targets(self.targets.clone());
+        self.known.send_if_modified(|old| std::mem::replace(old, known) != *old);
     }
 
     /// How to reach an endpoint; `None` for one that `connect` leaves out, or whose address is invalid.
