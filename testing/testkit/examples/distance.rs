@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::PutRequest;
 use retcd_api::etcdserverpb::kv_client::KvClient;
-use retcd_testkit::{Cluster, LeaseKeeper, MemberPlan, Plan};
+use retcd_testkit::{Cluster, LeaseKeeper, Plan};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -46,7 +46,7 @@ async fn main() {
 }
 
 async fn start(server: &Path, round_trip: Duration) -> Cluster {
-    let cluster = Cluster::start(Plan::of(vec![MemberPlan::of(server); 3]).with_links()).await;
+    let cluster = Cluster::start(Plan::three_of(server).with_links()).await;
     cluster.links().set_round_trip(round_trip);
     cluster
 }

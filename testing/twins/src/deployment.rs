@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::Context;
 use retcd_testkit::wait::until_blocking;
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, Fault as LinkFault, Links, MemberFault, MemberPlan, Mtls, Plan, Pods,
-    Process, clean_command, page_cache,
+    CLUSTER_TIMEOUT, Cluster, Fault as LinkFault, Links, MemberFault, Mtls, Plan, Pods, Process,
+    clean_command, page_cache,
 };
 
 use crate::device::Mode;
@@ -41,7 +41,7 @@ const READY: &str = "ready to serve client requests";
 
 /// Three members with mTLS.
 pub(crate) fn plan(binary: &Path) -> Plan {
-    let plan = Plan::of(vec![MemberPlan::of(binary); 3]);
+    let plan = Plan::three_of(binary);
     plan.with_args(&[&format!("--election-timeout={ELECTION_TIMEOUT_MS}")])
         .with_mtls(Mtls { clients: true, peers: true })
 }

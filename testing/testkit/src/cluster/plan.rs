@@ -97,6 +97,10 @@ impl Plan {
         Self::of(vec![MemberPlan::new(); size])
     }
 
+    pub fn three_of(binary: &Path) -> Self {
+        Self::of(vec![MemberPlan::of(binary); 3])
+    }
+
     /// Members that may differ.
     pub fn of(members: Vec<MemberPlan>) -> Self {
         Plan { members, links: None, uses_join: false, pod_name_lag: None, mtls: Mtls::default() }

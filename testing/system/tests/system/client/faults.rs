@@ -44,17 +44,13 @@ async fn values_until(changes: &mut Subscription, last: &str) -> Vec<String> {
     values
 }
 
-fn three(server: &Path) -> Plan {
-    Plan::of(vec![MemberPlan::of(server); 3])
-}
-
 fn endpoints(cluster: &Cluster) -> Vec<String> {
     cluster.slots().into_iter().map(|slot| cluster.endpoint(slot)).collect()
 }
 
 test_each_server!(multi_thread locks_watches_and_services_survive_a_killed_member);
 async fn locks_watches_and_services_survive_a_killed_member(server: &Path) {
-    let mut cluster = Cluster::start(three(server)).await;
+    let mut cluster = Cluster::start(Plan::three_of(server)).await;
     let client = client_of(&endpoints(&cluster));
     let session = Session::with_ttl(&client, 20).await.unwrap();
     let locked = Mutex::new(&session, "m").lock().await.unwrap();
@@ -85,7 +81,7 @@ async fn locks_watches_and_services_survive_a_killed_member(server: &Path) {
 
 test_each_server!(multi_thread an_isolated_member_is_avoided);
 async fn an_isolated_member_is_avoided(server: &Path) {
-    let mut cluster = Cluster::start(three(server).with_links()).await;
+    let mut cluster = Cluster::start(Plan::three_of(server).with_links()).await;
     let client = client_of(&endpoints(&cluster));
     client.put(Put::new("k", "1")).await.unwrap();
     let leader = cluster.leader().await;
@@ -121,7 +117,7 @@ async fn an_isolated_member_is_avoided(server: &Path) {
 
 test_each_server!(multi_thread an_endpoint_that_does_not_answer_is_avoided);
 async fn an_endpoint_that_does_not_answer_is_avoided(server: &Path) {
-    let cluster = Cluster::start(three(server)).await;
+    let cluster = Cluster::start(Plan::three_of(server)).await;
     let mut proxies = Vec::new();
     for endpoint in endpoints(&cluster) {
         proxies.push(Relay::start(&endpoint).await);

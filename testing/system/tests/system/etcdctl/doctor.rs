@@ -122,10 +122,6 @@ fn servers() -> impl Iterator<Item = PathBuf> {
     [server_binary()].into_iter().chain(real_etcd().map(|dir| dir.join("etcd")))
 }
 
-fn three(server: &Path) -> Plan {
-    Plan::of(vec![MemberPlan::of(server); 3])
-}
-
 async fn is_healthy_with_writes_and_compactions(plan: Plan) {
     let mut cluster = Cluster::start(plan.with_links()).await;
     let tool = etcdctl(&cluster.endpoint(0));
@@ -171,7 +167,7 @@ async fn is_healthy_with_writes_and_compactions(plan: Plan) {
 #[tokio::test]
 async fn healthy_clusters_of_each_server_have_no_findings() {
     for server in servers().chain(older_etcd().map(|dir| dir.join("etcd"))) {
-        is_healthy_with_writes_and_compactions(three(&server)).await;
+        is_healthy_with_writes_and_compactions(Plan::three_of(&server)).await;
     }
 }
 
@@ -207,7 +203,7 @@ async fn arbiters_observers_and_learners_are_examined() {
 #[tokio::test]
 async fn dead_and_hanging_members_cost_redundancy_and_then_the_quorum() {
     for server in servers() {
-        let mut cluster = Cluster::start(three(&server)).await;
+        let mut cluster = Cluster::start(Plan::three_of(&server)).await;
         let leader = cluster.leader().await;
         let (tool, followers) = (etcdctl(&cluster.endpoint(leader)), cluster.others(&[leader]));
         healthy(&tool, "");
@@ -393,7 +389,7 @@ fn unfinished_operations_and_foreign_endpoints_are_found() {
 #[tokio::test]
 async fn mixed_versions_are_found() {
     let Some(dir) = older_etcd() else { return };
-    let mut cluster = Cluster::start(three(&dir.join("etcd"))).await;
+    let mut cluster = Cluster::start(Plan::three_of(&dir.join("etcd"))).await;
     let tool = etcdctl(&cluster.endpoint(0));
     healthy(&tool, "");
     cluster.stop(2).await;

@@ -20,7 +20,7 @@ fn save(etcdctl: &Tool, flags: &[&str]) -> Result<String, String> {
 async fn a_stale_snapshot_is_saved_only_as_a_rescue_or_on_request() {
     let etcd = real_etcd().map(|dir| dir.join("etcd"));
     for program in [Some(server_binary()), etcd].into_iter().flatten() {
-        let plan = Plan::of(vec![MemberPlan::of(&program); 3]).with_links();
+        let plan = Plan::three_of(&program).with_links();
         let mut cluster = Cluster::start(plan).await;
         let etcdctl = etcdctl_of(&cluster, 0);
         assert!(!save(&etcdctl, &["--consistency=l"]).unwrap().contains(UNCONFIRMED));

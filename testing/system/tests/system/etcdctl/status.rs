@@ -89,7 +89,7 @@ fn any_user_is_enough_and_no_login_proves_nothing() {
 #[tokio::test]
 async fn etcd_3_6_needs_no_root_even_for_an_alarm_from_before_a_restart() {
     let Some(etcd) = previous_etcd().map(|dir| dir.join("etcd")) else { return };
-    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 3])).await;
+    let mut cluster = Cluster::start(Plan::three_of(&etcd)).await;
     let leader = cluster.leader().await;
     let (root, narrow) = enable_auth(&etcdctl_of(&cluster, cluster.others(&[leader])[0]));
     Printed::until(&narrow, "endpoint status", |it| it.stderr.contains("permission denied"));

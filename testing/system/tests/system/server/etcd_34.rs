@@ -2,8 +2,7 @@
 
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, TIMEOUT, clean_command, etcd_34, http,
-    server_binary,
+    CLUSTER_TIMEOUT, Cluster, Plan, Process, TIMEOUT, clean_command, etcd_34, http, server_binary,
 };
 
 const WAITING: &str = "waits until a quorum confirms";
@@ -11,7 +10,7 @@ const WAITING: &str = "waits until a quorum confirms";
 #[tokio::test]
 async fn a_member_waits_for_the_versions_of_silent_members() {
     let Some(etcd) = etcd_34() else { return };
-    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 3])).await;
+    let mut cluster = Cluster::start(Plan::three_of(&etcd)).await;
     let has_version = |endpoint: String| http::get(&endpoint, "/version").body.contains("\"3.4.0");
     cluster.until("the cluster has a version", async |it| has_version(it.endpoint(0))).await;
 
@@ -37,7 +36,7 @@ async fn a_member_waits_for_the_versions_of_silent_members() {
 #[tokio::test]
 async fn members_migrate_together_without_the_flags_of_a_first_start() {
     let Some(etcd) = etcd_34() else { return };
-    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 3])).await;
+    let mut cluster = Cluster::start(Plan::three_of(&etcd)).await;
     for slot in 0..3 {
         cluster.stop(slot).await;
     }

@@ -1,7 +1,7 @@
 //! The JSON gateway, called by curl. If `ETCD_REAL` names a release of etcd, the same calls must have the same results
 //! there.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use retcd_testkit::http::Response;
 use retcd_testkit::wait::{ensure, until_blocking};
@@ -13,10 +13,6 @@ use tempfile::TempDir;
 fn servers() -> Vec<PathBuf> {
     let real = real_etcd().map(|dir| dir.join("etcd"));
     std::iter::once(server_binary()).chain(real).collect()
-}
-
-fn start(server: &Path) -> Member {
-    Member::start(server, &[])
 }
 
 fn url(member: &Member, path: &str) -> String {
@@ -77,7 +73,7 @@ fn without_repetition(mut error: Value) -> Value {
 #[test]
 fn examples_of_etcds_documentation_work() {
     for server in servers() {
-        let member = start(&server);
+        let member = Member::start(&server, &[]);
         let put = call(&member, "/v3/kv/put", &json!({"key": "Zm9v", "value": "YmFy"}));
         assert_eq!(put["header"]["revision"], "2");
         for name in ["cluster_id", "member_id", "raft_term"] {
@@ -113,7 +109,7 @@ fn examples_of_etcds_documentation_work() {
 #[test]
 fn leases_are_granted_renewed_and_revoked() {
     for server in servers() {
-        let member = start(&server);
+        let member = Member::start(&server, &[]);
         let granted = call(&member, "/v3/lease/grant", &json!({"ID": "-7", "TTL": 600}));
         assert_eq!(without_header(granted), json!({"ID": "-7", "TTL": "600"}));
         call(&member, "/v3/kv/put", &json!({"key": "Zm9v", "lease": -7}));
@@ -148,7 +144,7 @@ fn leases_are_granted_renewed_and_revoked() {
 #[test]
 fn members_and_status_can_be_read() {
     for server in servers() {
-        let member = start(&server);
+        let member = Member::start(&server, &[]);
         let list = call(&member, "/v3/cluster/member/list", &json!({}));
         let member_id = list["header"]["member_id"].clone();
         assert_eq!(list["members"][0]["ID"], member_id);
@@ -169,7 +165,7 @@ fn members_and_status_can_be_read() {
 #[test]
 fn a_watch_receives_the_events_of_another_process() {
     for server in servers() {
-        let member = start(&server);
+        let member = Member::start(&server, &[]);
         let create = r#"{"create_request":{"key":"Zm9v","range_end":"Zm9w","prev_kv":true}}"#;
         let mut watch = open_stream(&member, "/v3/watch", &["--data-binary", create]);
         assert_eq!(next_line(&mut watch)["result"]["created"], json!(true));
@@ -192,7 +188,7 @@ fn a_watch_receives_the_events_of_another_process() {
 #[test]
 fn one_stream_can_have_several_watches() {
     for server in servers() {
-        let member = start(&server);
+        let member = Member::start(&server, &[]);
         let body = r#"{"create_request":{"key":"YQ==","watch_id":"1"}}
             {"create_request":{"key":"Yg==","watch_id":"2"}}{"cancel_request":{"watch_id":1}}"#;
         let mut watch = open_stream(&member, "/v3/watch", &["--data-binary", body]);
@@ -214,7 +210,7 @@ fn one_stream_can_have_several_watches() {
 /// With curl, etcd responds only after the request body has ended.
 #[test]
 fn responses_arrive_while_the_request_body_is_open() {
-    let member = start(&server_binary());
+    let member = Member::start(&server_binary(), &[]);
     call(&member, "/v3/lease/grant", &json!({"ID": 7, "TTL": 600}));
     let upload = ["--request", "POST", "--upload-file", "."];
     let mut keep_alive = open_stream(&member, "/v3/lease/keepalive", &upload);
@@ -228,7 +224,7 @@ fn responses_arrive_while_the_request_body_is_open() {
 
 #[test]
 fn http_2_and_older_path_prefixes_work() {
-    let member = start(&server_binary());
+    let member = Member::start(&server_binary(), &[]);
     for (index, prefix) in ["/v3", "/v3beta", "/v3alpha"].into_iter().enumerate() {
         let args = ["--http2-prior-knowledge", "--data-binary", r#"{"key":"Zm9v"}"#];
         let put = curl(&member, &format!("{prefix}/kv/put"), &args);
@@ -245,7 +241,7 @@ fn http_2_and_older_path_prefixes_work() {
 
 #[test]
 fn a_watch_ends_when_its_client_disconnects() {
-    let member = start(&server_binary());
+    let member = Member::start(&server_binary(), &[]);
     let watchers = || http::metric(&member.endpoint(), "etcd_debugging_mvcc_watcher_total");
     for version in ["--http1.1", "--http2-prior-knowledge"] {
         let create = r#"{"create_request":{"key":"Zm9v"}}"#;
@@ -293,7 +289,7 @@ fn bad_requests_are_refused_with_etcds_codes() {
         bad_request("/v3/auth/authenticate", r#"{"name":"a","password":"b"}"#, 400, 9),
     ];
     for server in servers() {
-        let member = start(&server);
+        let member = Member::start(&server, &[]);
         for BadRequest { path, body, status, code } in &table {
             let response = post(&member, path, body);
             let json = response.json();
@@ -314,7 +310,7 @@ fn bad_requests_are_refused_with_etcds_codes() {
 /// etcd 3.5 responds differently, because it uses another version of its gateway library.
 #[test]
 fn unknown_paths_and_methods_are_refused_as_in_etcd_3_7() {
-    let member = start(&server_binary());
+    let member = Member::start(&server_binary(), &[]);
     let refusal = |text: &str, code: u8| json!({"error": text, "code": code, "message": text});
     for path in ["/v3/", "/v3/kv/nope", "/v3/kv/put/", "/v3beta/nope"] {
         let response = post(&member, path, "{}");
@@ -337,7 +333,7 @@ fn unknown_paths_and_methods_are_refused_as_in_etcd_3_7() {
 
 #[test]
 fn large_requests_are_refused() {
-    let member = start(&server_binary());
+    let member = Member::start(&server_binary(), &[]);
     let dir = TempDir::new().expect("a temporary directory can be made");
     let put = |value_bytes: usize| {
         let file = dir.path().join("put.json");

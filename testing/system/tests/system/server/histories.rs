@@ -71,7 +71,7 @@ async fn a_member_that_was_not_rolled_back_stops() {
 #[tokio::test]
 async fn a_cluster_of_the_last_release_is_upgraded_and_then_protected() {
     let Some(old) = last_release().map(|dir| dir.join("etcd")) else { return };
-    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&old); 3])).await;
+    let mut cluster = Cluster::start(Plan::three_of(&old)).await;
     for slot in 0..3 {
         cluster.stop(slot).await;
         cluster.start_again_as(slot, &server_binary());

@@ -3,7 +3,7 @@
 use retcd_client::{Get, Put};
 use retcd_testkit::fixture::{client, client_of, enable_auth, etcdctl_of};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process, Server, ServerFlags, clean_command,
+    CLUSTER_TIMEOUT, Cluster, Plan, Port, Process, Server, ServerFlags, clean_command,
     last_release, older_etcd, real_etcd, server_binary,
 };
 
@@ -224,7 +224,7 @@ fn a_first_member_that_cannot_dial_its_peer_becomes_ready() {
 #[tokio::test]
 async fn a_host_with_an_etcd_database_but_no_log_replaces_its_member() {
     let Some(etcd) = real_etcd().map(|dir| dir.join("etcd")) else { return };
-    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 3])).await;
+    let mut cluster = Cluster::start(Plan::three_of(&etcd)).await;
     client_of(&cluster, 0).put(Put::new("key", "value")).await.unwrap();
     cluster.stop(0).await;
     std::fs::remove_dir_all(cluster.data_dir(0).join("member/wal")).unwrap();

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use retcd_testkit::{
-    Cluster, Load, Member, MemberPlan, Plan, Tool, Workload, binary, last_release, server_binary,
+    Cluster, Load, Member, Plan, Tool, Workload, binary, last_release, server_binary,
 };
 
 #[test]
@@ -132,7 +132,7 @@ fn answer(tool: &Tool, member: &Member, line: &str) -> String {
 async fn a_cluster_moves_from_the_last_release_to_this_one_and_back_under_load() {
     let Some(dir) = last_release() else { return };
     let last = dir.join("etcd");
-    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&last); 3])).await;
+    let mut cluster = Cluster::start(Plan::three_of(&last)).await;
     let workload = Workload::start(&cluster, Load::default());
     for release in [&server_binary(), &last] {
         for slot in 0..3 {
