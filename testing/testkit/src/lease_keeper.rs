@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use retcd_api::etcdserverpb::lease_client::LeaseClient;
 use retcd_api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest};
 use tokio::sync::mpsc;
@@ -58,7 +59,7 @@ impl LeaseKeeper {
             let mut interval = tokio::time::interval(Duration::from_secs(ttl_secs.into()) / 3);
             loop {
                 interval.tick().await;
-                let State { granted, sent, .. } = &mut *lock(&shared);
+                let State { granted, sent, .. } = &mut *shared.lock();
                 for &id in &*granted {
                     sent.push_back((id, Instant::now()));
                     // The receiving task notes the end of the stream.
@@ -71,7 +72,7 @@ impl LeaseKeeper {
             let receive = async {
                 let mut responses = stream_client.lease_keep_alive(requests).await?.into_inner();
                 while let Some(response) = responses.message().await? {
-                    let mut state = lock(&shared);
+                    let mut state = shared.lock();
                     let next = state.sent.pop_front().filter(|(id, _)| *id == response.id);
                     let (_, sent) =
                         next.ok_or_else(|| Status::internal("a response out of order"))?;
@@ -80,7 +81,7 @@ impl LeaseKeeper {
                 Err::<(), _>(Status::internal("the stream has ended"))
             };
             let error = receive.await.err();
-            lock(&shared).error = error;
+            shared.lock().error = error;
         });
         LeaseKeeper { client, token, ttl_secs, state, _tasks: tasks }
     }
@@ -97,7 +98,7 @@ impl LeaseKeeper {
             let grant = request(grant, self.token.as_deref());
             grants.spawn(async move {
                 client.lease_grant(grant).await.expect("a lease is granted");
-                lock(&state).granted.push(id);
+                state.lock().granted.push(id);
             });
         }
         grants.join_all().await;
@@ -108,7 +109,7 @@ impl LeaseKeeper {
         let list = request(LeaseLeasesRequest {}, self.token.as_deref());
         let listed = self.client.clone().lease_leases(list).await.expect("leases are listed");
         let listed: BTreeSet<i64> = listed.into_inner().leases.iter().map(|it| it.id).collect();
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let mut latencies = state.latencies.clone();
         latencies.extend(state.sent.iter().map(|(_, sent)| sent.elapsed()));
         latencies.sort_unstable();
@@ -127,8 +128,4 @@ fn request<T>(message: T, token: Option<&str>) -> Request<T> {
         request.metadata_mut().insert("token", token.parse().expect("a token is ASCII"));
     }
     request
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

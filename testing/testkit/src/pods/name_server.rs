@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use simple_dns::rdata::{PTR, RData};
 use simple_dns::{Name, QTYPE, TYPE};
 
@@ -39,27 +40,23 @@ impl NameServer {
 
     /// Publishes the address of a pod after `lag`. Until then its former record stays.
     pub fn publish(&self, name: &str, address: Ipv4Addr, lag: Duration) {
-        lock(&self.0).pending.insert(Pods::host_name(name), (Instant::now() + lag, address));
+        self.0.lock().pending.insert(Pods::host_name(name), (Instant::now() + lag, address));
     }
 
     pub fn remove(&self, name: &str) {
-        let (mut state, name) = (lock(&self.0), Pods::host_name(name));
+        let (mut state, name) = (self.0.lock(), Pods::host_name(name));
         state.addresses.remove(&name);
         state.pending.remove(&name);
     }
 
     /// Delays the response to each further query.
     pub fn set_delay(&self, delay: Duration) {
-        lock(&self.0).delay = delay;
+        self.0.lock().delay = delay;
     }
 
     pub fn set_silent(&self, is_silent: bool) {
-        lock(&self.0).is_silent = is_silent;
+        self.0.lock().is_silent = is_silent;
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn serve(socket: &UdpSocket, state: &Weak<Mutex<State>>) {
@@ -68,7 +65,7 @@ fn serve(socket: &UdpSocket, state: &Weak<Mutex<State>>) {
     loop {
         let received = socket.recv_from(&mut packet);
         let Some(state) = state.upgrade() else { return };
-        let (mut state, now) = (lock(&state), Instant::now());
+        let (mut state, now) = (state.lock(), Instant::now());
         let State { addresses, pending, .. } = &mut *state;
         let due = pending.iter().filter(|(_, (time, _))| *time <= now);
         addresses.extend(due.map(|(name, (_, address))| (name.clone(), *address)));
